@@ -68,6 +68,7 @@ BENCHMARKS = (
     "follow",
     "one_off",
     "web",
+    "failing_site",
     "cp",
     "log_search",
 )

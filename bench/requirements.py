@@ -28,6 +28,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "overlay_vms": (*_LAB_PROGRAMS, "wg", "qemu-system-x86_64"),
+    "failing_site": (*_NODE_PROGRAMS, "haproxy", "curl"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),

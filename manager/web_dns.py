@@ -8,16 +8,18 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from common.aio.daemon_thread import run_in_daemon_thread
-from common.model import WebRoute
-from common.model.web import HTTP_PORT, HTTPS_PORT
+from common.model import Service, WebRoute
+from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_HTTPS
 from common.net.error_messages import describe_request_error
 from common.net.local_addresses import is_link_local_or_unspecified
-from common.protocol.checkup import UNKNOWN, WARNING
+from common.protocol.checkup import ERROR, UNKNOWN, WARNING
+from common.web.service_routes import explicit_web_routes
 from manager.store.base import StoreView
-from manager.web_probe import PROBE_TIMEOUT, ProxyProber
+from manager.web_probe import PROBE_TIMEOUT, ProbeResult, ProxyProber
 
 CHECK_TIMEOUT = 15.0  # seconds for all hostnames together
 MAX_CONCURRENT_CHECKS = 20
@@ -25,11 +27,14 @@ RECHECK_INTERVAL = 5.0  # minimum seconds between rechecks, because the dashboar
 MAX_RESULT_AGE = 60.0  # seconds for which `refresh` reuses a result that is not a definite failure
 REFRESH_TIMEOUT = PROBE_TIMEOUT + 1  # seconds; enough to notice a firewall that drops packets
 _NAME_NOT_FOUND_ERRORS = (socket.EAI_NONAME, socket.EAI_NODATA)
+_CLOUDFLARE_CANNOT_CONNECT = ("521", "522", "523")  # HTTP statuses
+_CLOUDFLARE_REJECTS_CERTIFICATE = "526"
+_HTTPS_PROBE_TIMEOUT = PROBE_TIMEOUT / 2  # seconds; both probes of an address must fit in one recheck
 _MAX_LISTED_NODES = 3  # node addresses listed in a message
 
 
 class HostnameProblem(NamedTuple):
-    """A problem with a hostname, and a suggested fix."""
+    """A problem with a hostname, and a suggested fix. Most are warnings, because clients may resolve the name differently."""
 
     text: str
     hint: str
@@ -83,9 +88,11 @@ class HostnameChecker:
             dict.fromkeys(hosts),
         )
 
+        https_only = {host for host in pending if _redirects_to_https(view, host)}
+
         async def check_one(host: str) -> None:
             async with semaphore:
-                problem = await self._check_host(host.replace("*", "shoal"), prober)
+                problem = await self._check_host(host.replace("*", "shoal"), prober, is_https_only=host in https_only)
             del pending[host]
             self.problems.pop(host, None)
             if problem:
@@ -96,14 +103,12 @@ class HostnameChecker:
                 await asyncio.gather(*map(check_one, [*pending]))
         return pending
 
-    def problems_for(self, route: WebRoute) -> dict[str, str]:
-        """Map each known problem with the route's hostnames to its suggested fix."""
+    def problems_for(self, route: WebRoute) -> dict[str, HostnameProblem]:
+        """Return the known problems with the route's hostnames, by their full text."""
         problems = {host: self.problems[host] for host in (route.host, *route.redirect_from) if host in self.problems}
-        return {
-            f"{host}: {problem.text}": problem.hint for host, problem in problems.items() if problem.level != UNKNOWN
-        }
+        return {f"{host}: {problem.text}": problem for host, problem in problems.items() if problem.level != UNKNOWN}
 
-    async def _check_host(self, host: str, prober: ProxyProber) -> HostnameProblem | None:
+    async def _check_host(self, host: str, prober: ProxyProber, *, is_https_only: bool) -> HostnameProblem | None:
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
                 addresses = await asyncio.wrap_future(run_in_daemon_thread(partial(self._resolve, host), "names"))
@@ -114,9 +119,61 @@ class HostnameChecker:
                 return HostnameProblem(
                     f"resolves to {address}, which other hosts cannot reach", _suggest_fix(address, prober)
                 )
-            if reason := await prober.probe(address, host):
-                return HostnameProblem(f"resolves to {address}, but {reason}", _suggest_fix(address, prober))
+            if problem := await _check_address(address, host, prober, is_https_only=is_https_only):
+                return problem
         return None
+
+
+def _redirects_to_https(view: StoreView, host: str) -> bool:
+    routes = (route for service in view.find(Service, "host", host) for route in explicit_web_routes(service.spec))
+    return any(route.host == host and route.tls == TLS_HTTPS and not route.redirect for route in routes)
+
+
+async def _check_address(
+    address: str, host: str, prober: ProxyProber, *, is_https_only: bool
+) -> HostnameProblem | None:
+    result = await prober.probe(address, host)
+    if result.error and not result.is_from_cloudflare:
+        return HostnameProblem(f"resolves to {address}, but {result.error}", _suggest_fix(address, prober))
+
+    # A front proxy can forward HTTP correctly, and still mishandle the HTTPS requests to which visitors are redirected.
+    if is_https_only and not result.error and result.port == HTTP_PORT and address not in prober.nodes:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_HTTPS_PROBE_TIMEOUT):
+                result = await prober.probe(address, host, HTTPS_PORT)
+
+    if is_https_only and result.is_downgraded:
+        return _redirect_loop_problem(result)
+    if result.error and result.is_from_cloudflare:
+        return _cloudflare_problem(result, prober)
+    return None
+
+
+def _redirect_loop_problem(result: ProbeResult) -> HostnameProblem:
+    if result.is_from_cloudflare:
+        front = "Cloudflare"
+        hint = "change Cloudflare's SSL/TLS encryption mode from Flexible to Full (strict)"
+    else:
+        front = "a proxy in front of the cluster"
+        hint = f"make it forward to port {HTTPS_PORT}, or send X-Forwarded-Proto and list it in `shoal web update --trusted`"
+    return HostnameProblem(
+        f"visitors get a redirect loop, because {front} forwards HTTPS requests over HTTP", hint, ERROR
+    )
+
+
+def _cloudflare_problem(result: ProbeResult, prober: ProxyProber) -> HostnameProblem:
+    if result.status == _CLOUDFLARE_REJECTS_CERTIFICATE:
+        text = "Cloudflare rejects the cluster's certificate (status 526), which can also block the ACME challenge for a valid one"
+        hint = (
+            "set Cloudflare's SSL/TLS encryption mode to Full until `shoal web renew` has obtained a certificate, "
+            "or use DNS-01: `shoal web update --dns cloudflare --dns-file FILE`"
+        )
+        return HostnameProblem(text, hint, ERROR)
+    if result.status in _CLOUDFLARE_CANNOT_CONNECT:
+        hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP to Cloudflare, and {_dns_hint(prober)}"
+        return HostnameProblem(f"Cloudflare cannot connect to the cluster (status {result.status})", hint)
+    hint = f"exempt /.well-known/ from Cloudflare's challenges, redirects and Access rules, and {_dns_hint(prober)}"
+    return HostnameProblem(f"Cloudflare returns status {result.status} instead of the cluster's response", hint)
 
 
 def _lookup_problem(error: Exception, prober: ProxyProber) -> HostnameProblem:
@@ -133,6 +190,16 @@ def _suggest_fix(address: str, prober: ProxyProber) -> str:
 
 
 def _dns_hint(prober: ProxyProber) -> str:
-    addresses = sorted(prober.nodes)
-    nodes = ", ".join(addresses[:_MAX_LISTED_NODES]) + (", …" if len(addresses) > _MAX_LISTED_NODES else "")
-    return f"point DNS at your nodes ({nodes}), or at a router or load balancer that forwards ports {HTTP_PORT} and {HTTPS_PORT} to them"
+    """Say where public DNS records should point. Nodes often join over a private network, which visitors cannot reach."""
+    addresses = sorted(filter(_is_public_address, prober.nodes))
+    if len(addresses) > _MAX_LISTED_NODES:
+        addresses[_MAX_LISTED_NODES:] = ["…"]
+    nodes = f"your nodes ({', '.join(addresses)})" if addresses else "the public addresses of your nodes"
+    return f"point DNS at {nodes}, or at a router or load balancer that forwards ports {HTTP_PORT} and {HTTPS_PORT} to them"
+
+
+def _is_public_address(address: str) -> bool:
+    try:
+        return ip_address(address).is_global
+    except ValueError:
+        return False

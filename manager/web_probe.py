@@ -19,7 +19,7 @@ from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.text.addresses import bracket_ipv6
 from common.version import VERSION
-from common.web.service_routes import CLUSTER_PROBE_PATH
+from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
 from manager.dispatcher.proxy_config import cluster_probe_token
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
@@ -29,6 +29,30 @@ _PROBE_REQUEST = (
     f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {{}}\r\nUser-Agent: shoal/{VERSION}\r\nConnection: close\r\n\r\n"
 )
 _MAX_RESPONSE_BYTES = 16384
+
+
+class ProbeResult(NamedTuple):
+    """Holds the response to a probe. `error` is "" if it came from one of the cluster's proxies."""
+
+    error: str = ""
+    port: int = 0
+    response: str = ""
+
+    @property
+    def status(self) -> str:
+        return self.response.partition(" ")[2][:3]
+
+    @property
+    def is_from_cloudflare(self) -> bool:
+        return self._has_header("server", "cloudflare")
+
+    @property
+    def is_downgraded(self) -> bool:
+        """Return whether an HTTPS request reached the cluster as plain HTTP."""
+        return self.port == HTTPS_PORT and self._has_header(PROBE_SCHEME_HEADER, "http")
+
+    def _has_header(self, name: str, value: str) -> bool:
+        return f"{name}: {value}" in self.response.partition("\r\n\r\n")[0].lower().splitlines()
 
 
 class ProxyProber(NamedTuple):
@@ -47,20 +71,20 @@ class ProxyProber(NamedTuple):
         nodes = {node.status.addr: node_name(node) for node in live}
         return cls(cluster_probe_token(view), nodes, config.trusted if config.proxy_protocol else ())
 
-    async def probe(self, address: str, host: str, port: int = HTTP_PORT) -> str:
-        """Request `host` from `address`. Return "" if one of the cluster's proxies responds, or else an error message."""
+    async def probe(self, address: str, host: str, port: int = HTTP_PORT) -> ProbeResult:
+        """Request `host` from `address`. A redirect to HTTPS is followed."""
         try:
             async with asyncio.timeout(PROBE_TIMEOUT):
                 response = await self._fetch_response(address, host, port)
         except OSError as error:
             if error.errno == errno.ENETUNREACH:  # this host may lack IPv6 while clients have it
-                return ""
-            return _connect_error_message(port, error)
+                return ProbeResult()
+            return ProbeResult(_connect_error_message(port, error))
         if self.marker in response:
-            return ""
+            return ProbeResult("", port, response)
         if port == HTTP_PORT and f"location: https://{host}/" in response.lower():
             return await self.probe(address, host, HTTPS_PORT)
-        return f"another server responds on port {port}"
+        return ProbeResult(f"another server responds on port {port}", port, response)
 
     async def probe_node_ports(self, address: str, listen: ProxyListenConfig) -> list[str]:
         """Return an error message for each of a node's proxy ports that fails the probe."""
@@ -71,7 +95,8 @@ class ProxyProber(NamedTuple):
             https_error = ""
         except OSError as error:
             https_error = _connect_error_message(listen.https_port, error)
-        return [message for message in (await self.probe(address, address, listen.http_port), https_error) if message]
+        http_result = await self.probe(address, address, listen.http_port)
+        return [message for message in (http_result.error, https_error) if message]
 
     async def _fetch_response(self, address: str, host: str, port: int) -> str:
         tls = _unverified_tls_context() if port == HTTPS_PORT else None

@@ -18,6 +18,7 @@ from common.aio.supervise import run_with_restarts
 from common.api.http import Handler
 from common.disk_settings import parse_disk_amount, parse_image_retention
 from common.settings import DaemonSettings
+from common.web.failing_requests import ERROR_LOG_NAME
 from worker.agent.backend_filter import UnreachableBackendFilter
 from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
@@ -162,7 +163,8 @@ class WorkerDaemon:
         self._volumes = LocalVolumeStore(settings, events)
         self._networks = networks = LocalNetworkManager(settings, events, NetworkAttachmentClient(manager, membership))
         self._services = ServiceNetworkProgrammer(networks, membership.data_path_address)
-        access_log = AccessLog(Path(settings.web_log), settings.state / "web.pipe") if settings.web_log else None
+        web_log = Path(settings.web_log) if settings.web_log else None
+        access_log = AccessLog(settings.state / "web.pipe", settings.root / ERROR_LOG_NAME, web_log)
         self._proxy = WebProxy(
             settings.state / "web", settings.root / "web", networks, self._services.wait_programmed, access_log
         )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection
 from contextlib import suppress
 from threading import Timer
+from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -12,28 +14,61 @@ from cli.escape import echo, escape_control_chars
 
 STATUS_PATH = "/shoal/v1/cluster/status"
 STARTUP_TIME = 5.0  # seconds for applications to open their ports
+REQUEST_CHECK_TIMEOUT = 20.0  # seconds to wait for the verdict on requests that are failing
+REQUEST_POLL_INTERVAL = 1.0  # seconds
+FOREGROUND_POLL_INTERVAL = 10.0  # seconds
 _REACHABILITY_CHECKS = ("port", "route", "proxy", "dns", "certificate")
 
 
-def warn_about_unreachable_services(client: DaemonClient, stack: str, names: Collection[str]) -> None:
-    """Print why clients cannot reach the named services although their tasks run. `names` include the stack's prefix."""
+def warn_about_unreachable_services(client: DaemonClient, stack: str, names: Collection[str]) -> list[str]:
+    """Print and return why clients cannot use the named services although their tasks run. `names` include the stack's prefix.
+
+    Failing requests are reported for the whole stack, because a change to one service can break the route of another.
+    """
     try:
-        problems = client.get(STATUS_PATH, stack=stack)["Problems"]
+        status = _wait_for_request_verdict(client, stack)
     except ApiError:
-        return  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
-    for problem in problems:
+        return []  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
+    warnings = _format_warnings(status, names)
+    for warning in warnings:
+        echo(warning, err=True)
+    return warnings
+
+
+def _wait_for_request_verdict(client: DaemonClient, stack: str) -> dict[str, Any]:
+    deadline = time.monotonic() + REQUEST_CHECK_TIMEOUT
+    status: dict[str, Any] = client.get(STATUS_PATH, stack=stack)
+    if status.get("CheckingRequests"):
+        echo(f"Requests have been failing; waiting up to {REQUEST_CHECK_TIMEOUT:.0f}s for them to recover", err=True)
+    while status.get("CheckingRequests") and time.monotonic() < deadline:
+        time.sleep(REQUEST_POLL_INTERVAL)
+        status = client.get(STATUS_PATH, stack=stack)
+    return status
+
+
+def _format_warnings(status: dict[str, Any], names: Collection[str]) -> list[str]:
+    warnings = []
+    for problem in status["Problems"]:
         is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
-        if is_unreachable or problem["Check"] == "firewall":
+        if is_unreachable or problem["Check"] in ("firewall", "requests"):
             remedy = f"; {problem['Remedy']}" if problem["Remedy"] else ""
-            echo(escape_control_chars(f"WARNING: {problem['Text']}{remedy}"), err=True)
+            warnings.append(escape_control_chars(f"WARNING: {problem['Text']}{remedy}"))
+    return warnings
 
 
 def warn_once_started(client: DaemonClient, stack: str, names: Collection[str]) -> None:
-    """Print the same warnings from a background thread, after the applications have had time to start."""
+    """Print the same warnings from a background thread once the applications have started, and later if requests begin to fail."""
 
     def warn() -> None:
         with suppress(CliError):  # the foreground reports a lost connection
-            warn_about_unreachable_services(client, stack, names)
+            printed = warn_about_unreachable_services(client, stack, names)
+            while True:
+                time.sleep(FOREGROUND_POLL_INTERVAL)
+                current = _format_warnings(client.get(STATUS_PATH, stack=stack), names=())
+                for warning in current:
+                    if warning not in printed:
+                        echo(warning, err=True)
+                printed = current
 
     timer = Timer(STARTUP_TIME, warn)
     timer.daemon = True

@@ -103,6 +103,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
+    - `suspected_routes`: the routes whose requests mostly fail on this node, and when it noticed that.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     - `devices`: the names of its CDI devices; None for an earlier release.
     - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so it is not given new tasks.
@@ -143,6 +144,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
         name="RawRefusals", default_factory=dict
     )
     route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
+    suspected_routes: dict[str, datetime] = {}
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
     is_server: bool = False
     haproxy_version: tuple[int, ...] = ()

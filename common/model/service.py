@@ -29,7 +29,7 @@ from common.model.policy import (
 from common.model.recorded_reason import RecordedReason, record_reason
 from common.model.service_policy import ServicePolicy
 from common.model.shared import Driver, GenericResource, HealthConfig, Mount, Platform, Ulimit
-from common.model.web import WebRoute
+from common.model.web import RequestFailure, WebRoute
 from common.older_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
@@ -574,6 +574,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `update_gap`: written only by manager/loops/update_gaps.py.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
+    - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
@@ -605,6 +606,7 @@ class Service(Object, frozen=True, kw_only=True):
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None
     slot_hostnames: dict[str, str] = {}
+    request_failures: dict[str, RequestFailure] = {}
     import_node: str = ""
     image_copies: dict[str, str] = {}
     unpublished: bool = False

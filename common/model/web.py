@@ -196,3 +196,14 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     @property
     def directory_url(self) -> str:
         return self.directory or LETS_ENCRYPT
+
+
+class RequestFailure(Spec, frozen=True, kw_only=True):
+    """Records that most requests of a route fail, as of the detection. `change` names the last deploy before `since`."""
+
+    since: datetime
+    failed: int
+    total: int
+    cause: str = ""
+    change: str = ""
+    changed_at: datetime = EPOCH

@@ -381,12 +381,32 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
 
 
 class LoadRequest(Message, frozen=True, kw_only=True):
-    """Requests the resource usage of `tasks` (IDs), custom `metrics` (under any keys), and the idle time of `idle_services`."""
+    """Requests the resource usage of `tasks` (IDs), custom `metrics` (under any keys), the idle time of `idle_services`,
+    and the recent requests of `routes`.
+    """
 
     id: str = ""
     tasks: list[str] = []
     metrics: dict[str, MetricRequest] = msgspec.field(name="numbers", default_factory=dict)
     idle_services: list[str] = msgspec.field(name="visits", default_factory=list)
+    routes: list[str] = []
+
+
+class RequestCounts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Counts one node's requests to a route during the last `seconds`. Durations do not depend on the node's clock being right.
+
+    - `ignored`: the failures of one client on one path, which `failed` excludes.
+    - `failing_for`: the seconds for which most requests have failed, or 0.
+    - `last_failure_age`, `cause`: the seconds since the last failure, and its description.
+    """
+
+    failed: int = 0
+    ignored: int = 0
+    succeeded: int = 0
+    seconds: float = 1.0
+    failing_for: float = 0.0
+    last_failure_age: float = 0.0
+    cause: str = ""
 
 
 class LoadReport(Message, frozen=True, kw_only=True):
@@ -402,6 +422,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     tasks: dict[str, tuple[int, int]] = {}
     metrics: dict[str, float | str] = msgspec.field(name="numbers", default_factory=dict)
     idle: dict[str, float] = {}
+    requests: dict[str, RequestCounts] = {}  # by route
 
 
 class Welcome(Message, frozen=True, kw_only=True):

@@ -25,6 +25,7 @@ PRIVATE_TLDS = (
     "localhost",
     "internal",
 )
+PROBE_SCHEME_HEADER = "x-shoal-scheme"  # in the response to a probe: whether the proxy took it for http or https
 CLUSTER_PROBE_PATH = (
     "/.well-known/acme-challenge/shoal"  # front proxies pass this HTTP path through, like ACME challenges
 )

@@ -63,6 +63,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_templates",
         "past_ports",
         "slot_hostnames",
+        "request_failures",
         "image_copies",
         "import_node",
         "unpublished",
@@ -164,7 +165,8 @@ def node_json(node: Node, error: str = "") -> Json:
         "respecified_at": 0,
     }
     if caller.current_caller().role == caller.DEPLOY:  # the errors include other stacks' routes
-        node = replace(node, description=replace(node.description, raw_config_errors={}, route_errors={}))
+        description = replace(node.description, raw_config_errors={}, route_errors={}, suspected_routes={})
+        node = replace(node, description=description)
     raw = to_json(replace(node, attached_containers=[], attachments=[], **internal))
     raw["Spec"] = to_json(node.spec)
     if not node.spec.name:

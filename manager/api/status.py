@@ -28,6 +28,7 @@ from manager.scheduling.scheduler.replicas import has_current_replica, replicati
 from manager.stacks.builds import describe_sync_failure
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.progress import describe_revision
+from manager.state.request_failures import is_checking_requests
 from manager.state.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
 
@@ -80,6 +81,7 @@ class StatusApi(Endpoints):
             "Deploys": [
                 _deploy_json(view, stack) for stack in stacks if stack.revisions and stack.spec.name in deployed
             ],
+            "CheckingRequests": any(is_checking_requests(view, service) for service in services),
             "Volumes": [_volume_json(view, placement) for placement in placements],
             "Problems": [_finding_json(finding, visible_stacks) for finding in findings],
         }

@@ -12,6 +12,7 @@ from manager.controllers.members import ManagerMembershipController
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
+from manager.controllers.requests.controller import RequestFailureController
 from manager.controllers.runner import Controller
 from manager.controllers.stack_builds import StackBuildController
 from manager.controllers.stop_timeouts import StopTimeoutController
@@ -27,6 +28,7 @@ def all_controllers(
         ManagerMembershipController(context.store, context.group, replace_managers_after),
         RegistryCredentialRefresher(context, daemon.log_in),
         Autoscaler(context.store, context.dispatcher.query_loads),
+        RequestFailureController(context.store, context.dispatcher.query_loads),
         StopTimeoutController(context.store, daemon.kill_container),
         VolumeRestoreController(context.store, context.vault, daemon.restore_volume),
         ComposeImportController(context.store, daemon.advance_import),

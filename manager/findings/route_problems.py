@@ -25,6 +25,7 @@ from manager.state.problems import (
     exposed_port,
     find_closed_ports,
 )
+from manager.state.request_failures import find_request_problem
 from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas, reported_task_status, should_task_run
 from manager.state.web_certificates import find_serving_certificate, is_from_previous_ca
@@ -37,7 +38,7 @@ _CERTIFICATE_PENDING = "certificate issuance is pending"
 def find_backend_problem(
     view: StoreView, service: Service, route: WebRoute, health: ServiceHealth
 ) -> ServiceProblem | None:
-    """Return why the route's requests reach no application, or None."""
+    """Return why the route's requests reach no application or mostly fail, or None."""
     if route.maintenance and route.host_path in closed_traefik_paths(service.spec):
         text = "closed because its Traefik labels are not supported: fix them, or define the route in x-shoal.web"
         return ServiceProblem(ROUTE, ERROR, text)
@@ -57,7 +58,7 @@ def find_backend_problem(
     if port in report.ports and not route.maintenance:
         cause, remedy = explain_closed_ports({port}, report)
         return ServiceProblem(PORT, ERROR, f"the service {cause}", remedy)
-    return None
+    return find_request_problem(service, route)
 
 
 def _is_serving(task: Task) -> bool:

@@ -103,10 +103,8 @@ class ServiceAssessor:
             if setting.host_path in ("", route.host_path):
                 yield ServiceProblem(ROUTE, WARNING, setting.reason)
         if self._hostnames is not None:
-            for text, remedy in self._hostnames.problems_for(route).items():
-                yield ServiceProblem(
-                    DNS, WARNING, text, remedy
-                )  # clients may resolve the name differently than managers
+            for text, found in self._hostnames.problems_for(route).items():
+                yield ServiceProblem(DNS, found.level, text, found.hint)
         yield from self._proxy_problems
 
     def custom_certificate(self, route: WebRoute) -> CustomCertificateStatus:

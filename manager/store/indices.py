@@ -274,6 +274,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
         "manager": _index_on("manager_status")(lambda node: ("true",) if node.manager_status else ()),
         "availability": _index_on("spec.availability")(lambda node: (node.spec.availability,)),
+        "suspects_routes": _index_on("description.suspected_routes")(
+            lambda node: ("true",) if node.description.suspected_routes else ()
+        ),
         "standby_error": _index_on("description.standby_errors")(lambda node: node.description.standby_errors),
         "server": _index_on("description.is_server")(lambda node: ("true",) if node.description.is_server else ()),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
@@ -302,6 +305,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "host_path": _index_on("spec")(service_host_path_keys),
         "loopback": _index_on("spec")(_loopback_keys),
         "docker_socket": _index_on("spec")(_docker_socket_keys),
+        "failing_requests": _index_on("request_failures")(
+            lambda service: ("true",) if service.request_failures else ()
+        ),
         "web": _index_on("spec")(
             lambda service: dict.fromkeys(address.host_path for address in explicit_web_routes(service.spec))
         ),

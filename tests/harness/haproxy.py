@@ -6,10 +6,10 @@ import socket
 import subprocess
 from pathlib import Path
 
-from worker.proxy.accesslog import LOG_FD_VARIABLE
 from worker.proxy.configuration import render_haproxy_files
 from worker.proxy.layout import CHROOT_DIR, HELD_BACKENDS_FILE, INTERNAL_SOCKETS, certificate_path
 from worker.proxy.local_ca import make_placeholder_certificate
+from worker.proxy.log_records import LOG_FD_VARIABLE
 from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
 from worker.proxy.slots import ServerSlots
 

@@ -68,13 +68,14 @@ class ProxyTestbed:
         self.host = where
         self.directory = folder
         self.listen = ProxyListenConfig()  # takes effect on restart
+        self.error_log = folder / "web-errors.log"
         self._log = log
         self._group = group
         self._previous_proxies: list[WebProxy] = []
         self._start()
 
     def _start(self) -> None:
-        access_log = AccessLog(self._log, self.directory / "web.pipe") if self._log else None
+        access_log = AccessLog(self.directory / "web.pipe", self.error_log, self._log)
         network = self._network = LoopbackNetwork(self.listen)
         proxy = self.proxy = WebProxy(
             self.directory / "web", self.directory / "root", network, network.wait_programmed, access_log

@@ -1,11 +1,14 @@
 """Tests service routes on one machine with the real HAProxy, using curl as the client."""
 
+import json
 import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.harness.daemon import Daemon
+from tests.harness.failing_site import failing_site_project, visit_front_page
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
 
@@ -196,3 +199,22 @@ def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services)
     assert task["Status"]["ContainerStatus"]["ContainerID"][:12] in response
     assert services.inspect("shop")["Scaling"]["Why"] == "web request received"
     assert services.inspect("closed")["Spec"]["Mode"]["Replicated"]["Replicas"] == 0
+
+
+def test_variable_that_breaks_every_request_is_reported_until_corrected(shoald: Daemon, tmp_path: Path) -> None:
+    file = tmp_path / "compose.yaml"
+    file.write_text(json.dumps(failing_site_project("busybox")))
+    try:
+        assert shoald.shoal("up", "-f", str(file), "--wait").returncode == 0
+        with visit_front_page(shoald):
+            broken = shoald.shoal("env", "set", "-p", "shop", "PASSWORD=wrong", "--apply")
+            assert broken.returncode == 0, "nothing is rolled back"
+            assert "WARNING: shop.internal: most requests have failed since" in broken.stderr
+            assert "revision 2 (variables PASSWORD)" in broken.stderr
+            assert shoald.shoal("status", "shop").returncode == 1
+
+            fixed = shoald.shoal("env", "set", "-p", "shop", "PASSWORD=right", "--apply")
+            assert "WARNING" not in fixed.stderr
+            assert shoald.shoal("status", "shop").returncode == 0
+    finally:
+        shoald.shoal("down", "-f", str(file))

@@ -64,7 +64,8 @@ class UsageReporter:
         metrics = dict(zip(request.metrics, values, strict=True))
         at = time.monotonic()
         idle = await self._proxy.traffic.idle_seconds(request.idle_services) if request.idle_services else {}
-        return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle)
+        requests = self._proxy.failures.report(request.routes) if request.routes else {}
+        return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle, requests=requests)
 
     async def send_reports(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:

@@ -1,8 +1,7 @@
-"""Writes the proxy's access log, with one JSON line per completed request.
+"""Writes the proxy's error log and its optional access log, with one JSON line per request.
 
 HAProxy logs to a named pipe, which buffers lines while the daemon restarts. If the pipe is full, lines are dropped and requests
-are not delayed. Headers and query strings are not logged, because they may contain secrets. Client-controlled fields are
-Base64-encoded in the pipe, so they cannot inject fields or lines.
+are not delayed.
 """
 
 from __future__ import annotations
@@ -10,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import os
-from base64 import b64decode
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,34 +19,21 @@ import msgspec
 
 from common.aio.timeouts import wait_event
 from common.protocol.wire import ServiceEndpoint
+from worker.proxy.log_records import RequestRecord, parse_request_record
 from worker.proxy.sites import ProxySite
 from worker.runtime.logdrivers.file import FileLogDriver
 from worker.runtime.logdrivers.queue import LogQueue
 
 MAX_LOG_SIZE = 10 << 20  # bytes, for both the current and the rotated file
 CLIENT_CLOSED_STATUS = 499  # the client disconnected before the response
-LOG_FD_VARIABLE = "LOG"  # environment variable with the pipe's descriptor
+MAX_ERRORS_PER_SECOND = 5  # per route, so that a flood does not displace the other lines of the error log
 _PIPE_SIZE = 1 << 20  # bytes; the kernel's default limit
 _READ_SIZE = 1 << 16  # bytes
 _NAMES_TIMEOUT = 10.0  # seconds before logging without service and task names
 _MAX_REMOVED_NAMES = 1000  # removed tasks and services that may still finish a request
-_MAX_LINE_LENGTH = 4000  # bytes; pipe writes of up to 4096 are atomic
-_CLIENT_FIELDS = {  # truncated to fit in one line
-    "method": "method,bytes(0,30)",
-    "host": "var(txn.host),bytes(0,255)",
-    "path": "path,field(1,#),bytes(0,2000)",
-}
-_PROXY_FIELDS = ("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si")
-
-
-def haproxy_log_directives() -> Iterator[str]:
-    """Yield the frontend's logging directives. They must follow the rules that determine the client address."""
-    client_fields = (f"%[var(txn.told_{name})]" for name in _CLIENT_FIELDS)
-    yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
-    yield f"  log-format '{' '.join((*_PROXY_FIELDS, *client_fields))}'"
-    yield "  option dontlognull"
-    for name, expression in _CLIENT_FIELDS.items():
-        yield f"  http-request set-var(txn.told_{name}) '{expression},base64'"
+_ERROR_READ_INTERVAL = (
+    0.1  # seconds between reads without an access log, which limits the CPU time for a flood of errors
+)
 
 
 class AccessLogNameMap(msgspec.Struct, frozen=True):
@@ -78,59 +64,64 @@ def _merge_keeping_removed(before: Mapping[str, str], current: Mapping[str, str]
     return {**dict(removed[-_MAX_REMOVED_NAMES:]), **current}
 
 
-def format_access_log_entry(line: bytes, names: AccessLogNameMap) -> bytes:
-    """Convert an HAProxy log line to JSON. Return b"" for any other line, such as a connection without a request."""
-    fields = line.decode(errors="replace").split(" ")
-    if len(fields) != len(_PROXY_FIELDS) + len(_CLIENT_FIELDS) or not fields[0].isdecimal():
-        return b""
-    timestamp, client, status, length, milliseconds, site, server, address = fields[: len(_PROXY_FIELDS)]
-    method, host, path = map(_decode_field, fields[len(_PROXY_FIELDS) :])
-    service = server.rpartition(".")[0] or names.sites.get(site, "")
+def format_access_log_entry(record: RequestRecord, names: AccessLogNameMap) -> bytes:
+    service = record.server.rpartition(".")[0] or names.sites.get(record.backend, "")
+    finished_at = datetime.fromtimestamp(record.finished_at, UTC)
     entry = {
-        "time": datetime.fromtimestamp(int(timestamp) / 1000, UTC)
-        .isoformat(timespec="milliseconds")
-        .replace("+00:00", "Z"),
-        "client": client,
-        "method": method,
-        "host": host,
-        "path": path,
-        "status": int(status) if int(status) > 0 else CLIENT_CLOSED_STATUS,
-        "bytes": int(length),
-        "seconds": max(0, int(milliseconds)) / 1000,
+        "time": finished_at.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+        "client": record.client,
+        "method": record.method,
+        "host": record.host,
+        "path": record.path,
+        "status": record.status if record.status > 0 else CLIENT_CLOSED_STATUS,
+        "bytes": record.size,
+        "seconds": record.seconds,
         "service": names.services.get(service, service),
-        "task": names.tasks.get(address, ""),
+        "task": names.tasks.get(record.task_address, ""),
     }
+    if cause := record.proxy_error:
+        entry["cause"] = cause
     return msgspec.json.encode(entry) + b"\n"
 
 
-def _decode_field(field: str) -> str:
-    return "" if field == "-" else b64decode(field).decode(errors="backslashreplace")
+def _create_queue(file: Path) -> LogQueue:
+    return LogQueue(str(file), FileLogDriver(file, MAX_LOG_SIZE))
 
 
 class AccessLog:
-    """Copies log lines from the named pipe `pipe` to `file`."""
+    """Reads the named pipe `pipe`. It writes the proxy's own errors to `error_file`, and all requests to `file` if that is set."""
 
-    def __init__(self, file: Path, pipe: Path) -> None:
-        self._queue = LogQueue(str(file), FileLogDriver(file, MAX_LOG_SIZE))
+    def __init__(self, pipe: Path, error_file: Path, file: Path | None = None) -> None:
+        self._requests = _create_queue(file) if file else None
+        self._errors = _create_queue(error_file)
+        self._error_second = 0
+        self._error_counts: Counter[str] = Counter()  # in that second, by backend
         self._pipe = pipe
         self._names = AccessLogNameMap()
         self._names_received = asyncio.Event()
         self._partial_line = b""
 
+    @property
+    def logs_all_requests(self) -> bool:
+        return self._requests is not None
+
     def update_names(self, sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpoint]) -> None:
         self._names = self._names.with_endpoints(sites, endpoints)
         self._names_received.set()
 
-    async def run(self) -> None:
+    async def run(self, observe: Callable[[RequestRecord], None]) -> None:
         """Write log lines forever. At startup, wait for the service names, but time out in case the managers are unreachable."""
         await wait_event(_NAMES_TIMEOUT, self._names_received)
-        loop = asyncio.get_running_loop()
         with self.open_pipe() as pipe:
-            loop.add_reader(pipe, self._read, pipe)
-            try:
-                await self._queue.run()
-            finally:
-                loop.remove_reader(pipe)
+            async with asyncio.TaskGroup() as group:
+                for queue in filter(None, (self._requests, self._errors)):
+                    group.create_task(queue.run(), name="write web log")
+                while True:
+                    for record in await self._read_records(pipe):
+                        self._write(record)
+                        observe(record)
+                    if not self.logs_all_requests:
+                        await asyncio.sleep(_ERROR_READ_INTERVAL)
 
     @contextmanager
     def open_pipe(self) -> Iterator[int]:
@@ -146,8 +137,29 @@ class AccessLog:
         finally:
             os.close(descriptor)
 
-    def _read(self, pipe: int) -> None:
-        with suppress(BlockingIOError):
-            *lines, self._partial_line = (self._partial_line + os.read(pipe, _READ_SIZE)).split(b"\n")
-            for entry in filter(None, (format_access_log_entry(line, self._names) for line in lines)):
-                self._queue.put(entry)
+    async def _read_records(self, pipe: int) -> list[RequestRecord]:
+        loop = asyncio.get_running_loop()
+        readable = asyncio.Event()
+        loop.add_reader(pipe, readable.set)
+        try:
+            await readable.wait()
+            data = os.read(pipe, _READ_SIZE)
+        except BlockingIOError:
+            return []
+        finally:
+            loop.remove_reader(pipe)
+        *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+        return [*filter(None, map(parse_request_record, lines))]
+
+    def _write(self, record: RequestRecord) -> None:
+        if self._requests:
+            self._requests.put(format_access_log_entry(record, self._names))
+        if not record.proxy_error:
+            return
+
+        if int(record.finished_at) != self._error_second:
+            self._error_second = int(record.finished_at)
+            self._error_counts.clear()
+        self._error_counts[record.backend] += 1
+        if self._error_counts[record.backend] <= MAX_ERRORS_PER_SECOND:
+            self._errors.put(format_access_log_entry(record, self._names))

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from common.model.web import HTTP_PORT, HTTPS_PORT
-from common.web.service_routes import CLUSTER_PROBE_PATH
-from worker.proxy import accesslog, quoting
+from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
+from worker.proxy import log_records, quoting
 from worker.proxy.layout import (
     ACME_HOSTS_MAP,
     CLEARTEXT_SOCKET,
@@ -100,7 +100,7 @@ def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
             *_client_identity_rules(plan),
             *_redirect_port_rules(plan),
             f"  {_SET_HOST_RULE}",
-            *(accesslog.haproxy_log_directives() if plan.access_log else ()),
+            *log_records.haproxy_log_directives(all_requests=plan.access_log),
             *_challenge_rules(plan),
             *_localhost_rules(),
             *_routing_rules(),
@@ -162,7 +162,7 @@ def _client_identity_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     has_port = "{ req.hdr(host) -m sub : } { req.hdr(host) -m reg ^[^:]+:[0-9]{1,5}$ }"
     explicit_port_rule = f"  http-request set-header X-Forwarded-Port %[req.hdr(host),field(2,:)] if {has_port}"
     if not plan.settings.trusted:
-        yield from (strip_rule, port_rule, explicit_port_rule)
+        yield from (log_records.REMEMBER_VISITOR_RULE, strip_rule, port_rule, explicit_port_rule)
     else:
         yield f"  acl trusted src -f {TRUSTED_PROXIES_FILE}"
         yield f"{strip_rule} if !trusted"
@@ -200,7 +200,8 @@ def _challenge_rules(plan: ProxyConfigPlan) -> Iterator[str]:
     """Yield rules that serve the `shoal doctor` cluster marker and ACME HTTP-01 challenges (RFC 8555, 8.3) on every node."""
     if plan.settings.probe_token:
         body = quoting.quote_haproxy_word(plan.settings.probe_token)
-        yield f"  http-request return status 200 content-type text/plain string {body} if {{ path {CLUSTER_PROBE_PATH} }}"
+        header = f"hdr {PROBE_SCHEME_HEADER} %[var(txn.scheme)]"
+        yield f"  http-request return status 200 content-type text/plain string {body} {header} if {{ path {CLUSTER_PROBE_PATH} }}"
     if plan.settings.thumbprint:
         body = quoting.quote_haproxy_word(
             f"%[path,field(-1,/)].{quoting.sanitize_name(plan.settings.thumbprint).replace('.', '_')}"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import ExitStack
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,7 +15,7 @@ from common.errors import Unavailable
 from common.model import Certificate
 from worker.network.services.proxy_sockets import ProxySockets
 from worker.proxy import isolation
-from worker.proxy.accesslog import LOG_FD_VARIABLE, AccessLog
+from worker.proxy.accesslog import AccessLog
 from worker.proxy.configuration import (
     config_fingerprint,
     read_config_fingerprint,
@@ -25,6 +24,7 @@ from worker.proxy.configuration import (
 )
 from worker.proxy.hot_update import apply_hot_update
 from worker.proxy.layout import CONFIG_FILE, DISABLED_ROUTES_FILE, RAW_ERRORS_FILE, certificate_path
+from worker.proxy.log_records import LOG_FD_VARIABLE
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, tls_hostnames
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.sites import ProxySite
@@ -40,9 +40,7 @@ log = structlog.get_logger()
 class ProxyConfigLoader:
     """Applies configuration plans. A route that cannot be applied is disabled and reported in `route_errors`."""
 
-    def __init__(
-        self, processes: HAProxyProcesses, sockets: ProxySockets, ca_dir: Path, access_log: AccessLog | None
-    ) -> None:
+    def __init__(self, processes: HAProxyProcesses, sockets: ProxySockets, ca_dir: Path, access_log: AccessLog) -> None:
         self._processes = processes
         self._sockets = sockets
         self._ca_dir = ca_dir
@@ -179,9 +177,8 @@ class ProxyConfigLoader:
         self._passed_generation, self.raw_config_errors, self._disabled_routes = generation, raw_errors, disabled
 
     async def _start_process(self) -> None:
-        with ExitStack() as stack:
-            pipe = {LOG_FD_VARIABLE: stack.enter_context(self._access_log.open_pipe())} if self._access_log else {}
-            await self._processes.start_and_drain_previous({**self._sockets.fds_by_variable(), **pipe})
+        with self._access_log.open_pipe() as pipe:
+            await self._processes.start_and_drain_previous({**self._sockets.fds_by_variable(), LOG_FD_VARIABLE: pipe})
 
 
 def log_new_route_errors(errors: Mapping[str, str], known: Mapping[str, str]) -> None:

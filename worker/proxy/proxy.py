@@ -26,6 +26,7 @@ from worker.network.services.balance import IngressMesh
 from worker.network.services.proxy_sockets import ProxySockets
 from worker.proxy import isolation
 from worker.proxy.accesslog import AccessLog
+from worker.proxy.failures.monitor import RequestFailureMonitor
 from worker.proxy.layout import BACKENDS_FILE
 from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
@@ -87,7 +88,7 @@ class WebProxy:
         ca_dir: Path,
         network: ProxyNetwork,
         wait_for_network: Callable[[], Awaitable[None]],
-        access_log: AccessLog | None = None,
+        access_log: AccessLog,
     ) -> None:
         self._network = network
         self._wait_for_network = wait_for_network
@@ -98,6 +99,7 @@ class WebProxy:
         self.processes = HAProxyProcesses(directory, self._on_process_exit)
         self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log)
         self.traffic = ProxyTraffic(self.processes)
+        self.failures = RequestFailureMonitor(self.processes)
         self._servers = ProxyServers(self.processes)
         self._backends = HAProxyBackendAllocator(self.processes.read_json_table(BACKENDS_FILE))
         self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
@@ -140,6 +142,7 @@ class WebProxy:
             haproxy_version=tuple(self.loader.haproxy_version or ()),
             raw_config_errors=isolation.truncate_errors(self.loader.raw_config_errors),
             route_errors=isolation.truncate_errors(self._site_errors | self.loader.route_errors),
+            suspected_routes=self.failures.suspected_routes(),
         )
 
     async def start_up(self) -> None:
@@ -161,8 +164,9 @@ class WebProxy:
             group.create_task(
                 run_with_restarts("web connections", self._servers.release_removed_tasks), name="web connections"
             )
-            if self._access_log:
-                group.create_task(run_with_restarts("web access log", self._access_log.run), name="web access log")
+            read_log = partial(self._access_log.run, self.failures.observe)
+            group.create_task(run_with_restarts("web access log", read_log), name="web access log")
+            group.create_task(run_with_restarts("web failures", self.failures.run), name="web failures")
 
     async def _reconcile_forever(self) -> None:
         while True:
@@ -194,8 +198,8 @@ class WebProxy:
         sites, errors = isolation.build_isolated_sites(endpoints)
         sites = self._backends.assign(sites, forget=inputs is not None)
         self.traffic.set_services(sites, endpoints)
-        if self._access_log:
-            self._access_log.update_names(sites, endpoints)
+        self.failures.set_sites(sites)
+        self._access_log.update_names(sites, endpoints)
         tasks, weight_errors = isolation.compute_isolated_weights(sites, endpoints, mesh.can_reach)
         errors = weight_errors | errors
         log_new_route_errors(errors, self._site_errors)
@@ -263,7 +267,7 @@ class WebProxy:
             settings=inputs.settings,
             http_sockets=self._sockets.count("PLAIN"),
             tls_sockets=self._sockets.count("SECURE"),
-            access_log=self._access_log is not None,
+            access_log=self._access_log.logs_all_requests,
             listen=self._sockets.config,
             max_header_size=current_limits().web_headers << 10,
         )

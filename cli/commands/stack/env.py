@@ -26,6 +26,7 @@ from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.request import STACKS_PATH, deploying_user, stack_api_path
 from cli.stack.selection import select_stack
+from cli.stack.status import warn_about_unreachable_services
 from cli.stack.target import announce_target
 from cli.stack.variables import require_stored_variables
 from common.compose.names import STACK_LABEL
@@ -244,3 +245,4 @@ def _wait_until_applied(session: CliSession, plan: Plan) -> None:
     except CliError as error:
         advice = f"The new values are still stored: correct them, or run `shoal rollback {plan['Name']}`."
         raise CliError(f"{error}\n{advice}", error.exit_code) from None
+    warn_about_unreachable_services(session.client, plan["Name"], [step["Name"] for step in steps])

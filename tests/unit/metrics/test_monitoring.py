@@ -36,6 +36,7 @@ from tests.harness.webproxy import LoopbackNetwork
 from worker.agent.metrics import SessionMetrics as SessionMeasures
 from worker.api import metrics as workers
 from worker.disk.pressure import DiskPressureMonitor
+from worker.proxy.accesslog import AccessLog
 from worker.proxy.proxy import WebProxy
 from worker.storage.backups import status
 from worker.storage.backups.scheduler import ActiveBackupPlan
@@ -80,7 +81,9 @@ async def node_metrics(directory: Path, identity: NodeIdentity, refused: int = 0
         "containers": SimpleNamespace(list=list),
         "images": SimpleNamespace(count=int),
         "networks": SimpleNamespace(doctor=doctor),
-        "proxy": WebProxy(directory, directory, network, network.wait_programmed),
+        "proxy": WebProxy(
+            directory, directory, network, network.wait_programmed, AccessLog(directory / "pipe", directory / "log")
+        ),
     }
     manager: Any = SimpleNamespace(call=empty_response)
     membership: Any = SimpleNamespace(runs_manager=True, identity=identity)

@@ -17,7 +17,7 @@ from manager.api import web_doctor
 from manager.store.base import PutObject, StoreView
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
-from manager.web_dns import HostnameChecker, HostnameProblem
+from manager.web_dns import HostnameChecker, HostnameProblem, _dns_hint
 from manager.web_probe import ProxyProber
 from tests.harness.ports import free_port
 from tests.unit.manager.api.api import Api
@@ -57,17 +57,19 @@ async def cluster_view(*hosts: str, config: WebConfig = WebConfig()) -> AsyncIte
 async def test_cluster_marker_distinguishes_own_proxies_from_other_servers() -> None:
     prober = ProxyProber("the-mark", {})
     async with canned_server("HTTP/1.1 200 OK\r\n\r\n", "the-mark") as (port, requests):
-        assert await prober.probe(LOOPBACK, SHOP, port) == ""
-        assert await ProxyProber("another", {}).probe(LOOPBACK, SHOP, port) == f"another server responds on port {port}"
+        assert (await prober.probe(LOOPBACK, SHOP, port)).error == ""
+        assert (
+            await ProxyProber("another", {}).probe(LOOPBACK, SHOP, port)
+        ).error == f"another server responds on port {port}"
     assert requests[0].startswith(f"GET {CLUSTER_PROBE_PATH} HTTP/1.1\r\nHost: {SHOP}\r\n")
     closed = free_port()
-    assert await prober.probe(LOOPBACK, SHOP, closed) == f"port {closed} does not respond (Connection refused)"
+    assert (await prober.probe(LOOPBACK, SHOP, closed)).error == f"port {closed} does not respond (Connection refused)"
 
 
 async def test_probe_sends_proxy_header_only_to_nodes_that_trust_the_sender() -> None:
     async with canned_server("the-mark") as (port, requests):
         for nodes in ({LOOPBACK: "n"}, {}):
-            assert await ProxyProber("the-mark", nodes, ["127.0.0.0/8"]).probe(LOOPBACK, SHOP, port) == ""
+            assert (await ProxyProber("the-mark", nodes, ["127.0.0.0/8"]).probe(LOOPBACK, SHOP, port)).error == ""
     assert [text.partition(" ")[0] for text in requests] == ["PROXY", "GET"]
 
 
@@ -143,3 +145,9 @@ async def test_unreachable_ca_is_a_warning() -> None:
     (finding,) = await web_doctor.check_acme_ca(WebConfig(directory=f"https://{LOOPBACK}:{free_port()}/dir"))
     assert finding.level == WARNING
     assert f"{LOOPBACK}:" in finding.text
+
+
+@pytest.mark.parametrize("private", ["10.0.0.2", "192.168.1.2", "100.64.0.2", "fd00::2", LOOPBACK])
+def test_dns_hint_omits_private_addresses(private: str) -> None:
+    assert "at the public addresses of your nodes, or" in _dns_hint(ProxyProber("", {private: "a"}))
+    assert "at your nodes (1.2.3.4), or" in _dns_hint(ProxyProber("", {private: "a", "1.2.3.4": "b"}))

@@ -175,6 +175,7 @@ async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(ser
         "ManagerMembershipController",
         "RegistryCredentialRefresher",
         "Autoscaler",
+        "RequestFailureController",
         "StopTimeoutController",
         "VolumeRestoreController",
         "ComposeImportController",

@@ -6,6 +6,7 @@ from base64 import b64encode
 from common.model import WebRoute
 from common.protocol.wire import Backend, ServiceEndpoint
 from worker.proxy.accesslog import AccessLogNameMap, format_access_log_entry
+from worker.proxy.log_records import RequestRecord, parse_request_record
 from worker.proxy.sites import build_proxy_sites
 
 
@@ -22,9 +23,12 @@ def updated_index(index: AccessLogNameMap, *services: ServiceEndpoint) -> Access
 SERVICE_INDEX = updated_index(AccessLogNameMap(), service("s1", "1", "2"))
 
 
-def haproxy_record(names: str, *, path: bytes = b"/", status: int = 200) -> bytes:
+def haproxy_record(names: str, *, path: bytes = b"/", status: int = 200) -> RequestRecord:
+    """Parse a line as a process that 0.3.0 started writes it, without the last two fields."""
     encoded = " ".join(b64encode(text).decode() for text in (b"GET", b"s1.example.com", path))
-    return f"1768209247211 10.1.0.7 {status} 427 12 {names} {encoded}".encode()
+    record = parse_request_record(f"1768209247211 10.1.0.7 {status} 427 12 {names} {encoded}".encode())
+    assert record
+    return record
 
 
 def test_request_is_logged_as_one_json_line() -> None:
@@ -63,10 +67,5 @@ def test_aborted_request_logs_499_and_other_records_are_dropped() -> None:
     assert (
         json.loads(format_access_log_entry(haproxy_record("web <NOSRV> -", status=-1), SERVICE_INDEX))["status"] == 499
     )
-    assert (
-        format_access_log_entry(
-            b"127.0.0.1:56059 [21/Dec/2026:10:58:33.023] web/1: SSL handshake failure", SERVICE_INDEX
-        )
-        == b""
-    )
-    assert format_access_log_entry(b"a b c d e f g h i j k", SERVICE_INDEX) == b""
+    assert parse_request_record(b"127.0.0.1:56059 [21/Dec/2026:10:58:33.023] web/1: SSL handshake failure") is None
+    assert parse_request_record(b"a b c d e f g h i j k") is None

@@ -1,0 +1,72 @@
+"""Tests how the real HAProxy's failed requests are logged and counted."""
+
+import json
+from pathlib import Path
+
+from common.model import NodeDescription, WebRoute
+from common.protocol.wire import RequestCounts
+from tests.harness.wait import eventually
+from tests.harness.webproxy import LOOPBACK_ADDRESS, ProxyTestbed, client_pinned_to, proxy_testbed, service
+from worker.proxy.accesslog import MAX_ERRORS_PER_SECOND
+
+SHOP = WebRoute(host="shop.internal")
+
+
+def counts(testbed: ProxyTestbed) -> RequestCounts:
+    return testbed.proxy.failures.report([SHOP.host])[SHOP.host]
+
+
+def suspected(testbed: ProxyTestbed) -> list[str]:
+    return [*testbed.proxy.describe(NodeDescription()).suspected_routes]
+
+
+async def test_own_errors_are_logged_with_their_cause_by_default(tmp_path: Path) -> None:
+    async with proxy_testbed(tmp_path) as testbed, client_pinned_to(LOOPBACK_ADDRESS) as client:
+        await testbed.set_services(
+            service("shop", SHOP, WebRoute(host="slow.internal", timeout=100_000_000)),
+            service("closed", WebRoute(host="closed.internal", maintenance=True)),
+            service("empty", WebRoute(host="empty.internal"), tasks=()),
+            service("refusing", WebRoute(host="refusing.internal", port=1)),
+        )
+        for url in (
+            *("shop.internal/", "shop.internal/status/502", "shop.internal/headers/1100", "slow.internal/slow"),
+            *("closed.internal/", "empty.internal/") * 50,
+            "refusing.internal/last",
+        ):
+            await (await client.get(f"https://{url}?token=secret")).read()
+        await eventually(lambda: testbed.error_log.exists() and "/last" in testbed.error_log.read_text())
+        assert suspected(testbed) == []
+
+    text = testbed.error_log.read_text()
+    lines = [json.loads(line) for line in text.splitlines()]
+    assert "secret" not in text
+    assert {(line["service"], line["path"], line["status"], line["cause"]) for line in lines} == {
+        ("shop", "/headers/1100", 502, "the task's response is not valid HTTP, or its headers are too large"),
+        ("shop", "/slow", 504, "the task did not respond within the route's timeout"),
+        ("closed", "/", 503, "the route is in maintenance or disabled, or its authentication is unavailable"),
+        ("empty", "/", 503, "no task is ready"),
+        ("refusing", "/last", 503, "the task refused the connection or is unreachable"),
+    }
+    seconds = [line["time"].partition(".")[0] for line in lines if line["service"] == "empty"]
+    assert max(map(seconds.count, seconds)) <= MAX_ERRORS_PER_SECOND
+
+
+async def test_visitors_behind_one_address_are_counted_across_a_reload(tmp_path: Path) -> None:
+    async with proxy_testbed(tmp_path) as testbed:
+        await testbed.set_services(service("shop", SHOP))
+        for number in range(5):
+            await testbed.get(f"https://shop.internal/status/500?{number}", "-H", "X-Forwarded-For: 192.0.2.99")
+        await eventually(lambda: counts(testbed).ignored == 5)
+        assert suspected(testbed) == []
+
+        await testbed.get("https://shop.internal/")
+        for number in range(3):  # the redirect to HTTPS is no success
+            await testbed.get("http://shop.internal/status/500", "-L", "-H", f"X-Forwarded-For: 192.0.2.{number}")
+        await eventually(lambda: suspected(testbed) == [SHOP.host] and counts(testbed).succeeded == 1)
+
+        old_pid = testbed.proxy.processes.pid
+        await testbed.set_services(service("shop", SHOP, WebRoute(host="new.internal", hsts=True)))
+        assert testbed.proxy.processes.pid != old_pid
+        await testbed.get("https://shop.internal/")
+        await eventually(lambda: counts(testbed).succeeded == 2)
+        assert suspected(testbed) == [SHOP.host]

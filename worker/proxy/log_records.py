@@ -1,0 +1,120 @@
+"""Defines the line that HAProxy logs for a request, and parses it. It performs no I/O.
+
+Query strings are not logged, because they may contain secrets. Client-controlled text is Base64-encoded, so it cannot inject
+fields or lines.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Iterator
+from typing import NamedTuple
+
+LOG_FD_VARIABLE = "LOG"  # environment variable with the pipe's descriptor
+# Distinguishes the visitors behind a CDN that is not a trusted proxy. It must precede the rule that removes the header.
+REMEMBER_VISITOR_RULE = "  http-request set-var(txn.visitor) req.hdr_ip(x-forwarded-for)"
+_MAX_LINE_LENGTH = 4000  # bytes; pipe writes of up to 4096 are atomic
+_FIELDS = (
+    *("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si"),
+    "%[capture.req.method,bytes(0,30),base64]",
+    "%[var(txn.host),bytes(0,255),base64]",
+    "%[var({path}),field(1,#),bytes(0,2000),base64]",
+    *("%ts", "%[var(txn.visitor)]"),
+)
+_ADDED_FIELD_DEFAULTS = ["--", "-"]  # for a process that 0.3.0 started
+_NO_SERVER = "<NOSRV>"
+_CAUSES = {  # by termination state (configuration manual, section 8.5)
+    "SC": "the task refused the connection or is unreachable",
+    "sC": "connecting to the task timed out",
+    "SH": "the task closed the connection without a response",
+    "sH": "the task did not respond within the route's timeout",
+    "PH": "the task's response is not valid HTTP, or its headers are too large",
+    "sQ": "no task became available in time",
+    "RC": "the node has run out of sockets, ports or memory",
+    "DH": "the task was removed before it responded",
+    "KH": "the task was removed before it responded",
+}
+
+
+class RequestRecord(NamedTuple):
+    """Describes a finished request. `status` is negative if there was no response. `visitor` can be forged, unlike `client`."""
+
+    finished_at: float
+    client: str
+    status: int
+    size: int
+    seconds: float
+    backend: str
+    server: str
+    task_address: str
+    method: str
+    host: str
+    path: str
+    termination: str
+    visitor: str
+
+    @property
+    def was_abandoned(self) -> bool:
+        """Return whether the client left before the response. HAProxy then logs a status that it never delivered."""
+        return self.termination in ("CR", "CQ", "CC", "CH")
+
+    @property
+    def found_no_task(self) -> bool:
+        return self.termination == "SC" and self.server == _NO_SERVER
+
+    @property
+    def proxy_error(self) -> str:
+        """Return why the proxy itself responded with 502, 503 or 504, or "" if it did not."""
+        if self.status not in (502, 503, 504) or self.was_abandoned:
+            return ""
+        if self.found_no_task:
+            return "no task is ready"
+        if self.termination in _CAUSES:
+            return _CAUSES[self.termination]
+        if self.server == _NO_SERVER:
+            return "the route is in maintenance or disabled, or its authentication is unavailable"
+        is_from_task = self.termination.startswith(("-", "L")) or self.termination.endswith(("D", "L"))
+        return "" if is_from_task else f"HAProxy ended the request in state {self.termination}"
+
+
+def haproxy_log_directives(*, all_requests: bool) -> Iterator[str]:
+    """Yield the frontend's logging directives. Without `all_requests`, HAProxy formats no line for a successful request."""
+    yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
+    yield "  option dontlognull"
+    if all_requests:
+        path = "txn.raw_path"
+        yield f"  http-request set-var({path}) path"
+    else:
+        path = "txn.path"  # normalized for routing
+        yield "  option dontlog-normal"
+    yield f"  log-format '{' '.join(_FIELDS).format(path=path)}'"
+
+
+def parse_request_record(line: bytes) -> RequestRecord | None:
+    """Return None for any other line, such as that of a connection without a request."""
+    fields = line.decode(errors="replace").split(" ")
+    if len(fields) < len(_FIELDS):
+        fields += _ADDED_FIELD_DEFAULTS
+    if len(fields) != len(_FIELDS) or not fields[0].isdecimal():
+        return None
+
+    timestamp, client, status, size, duration, backend, server, address, method, host, path, state, visitor = fields
+    return RequestRecord(
+        finished_at=int(timestamp) / 1000,
+        client=client,
+        status=int(status),
+        size=int(size),
+        seconds=max(0, int(duration)) / 1000,
+        backend=backend,
+        server=server,
+        task_address=address,
+        method=_decode_field(method),
+        host=_decode_field(host),
+        path=_decode_field(path),
+        termination=state,
+        visitor=client if visitor == "-" else visitor,
+    )
+
+
+def _decode_field(field: str) -> str:
+    return "" if field == "-" else b64decode(field).decode(errors="backslashreplace")
