@@ -10,9 +10,10 @@ from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.compose.unhealthy import keeps_running_unhealthy
-from common.model import Network, Node, Service, Task, TaskState
+from common.model import Network, Node, PortConfig, Service, Task, TaskState
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
+from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
@@ -41,7 +42,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
     service, network = view.get(Service, service_id), view.get(Network, network_id)
     if service is None or network is None or not (_vip(service, network_id) or _attachments(service, network_id)):
         return None
-    ports = [port for port in service.endpoint.ports if port.publish_mode == "ingress"] if network.spec.ingress else []
+    ports = _ingress_ports(service) if network.spec.ingress else []
     web = [*all_web_routes(service.spec)] if network.spec.ingress else []
     if network.spec.ingress and (service.unpublished or not (ports or web)):
         return None
@@ -77,6 +78,17 @@ def endpoints_affected_by_backend(view: StoreView, service: Service) -> Iterable
     for id in (service.id, *frontend_ids(service)):
         if affected := view.get(Service, id):
             yield from (endpoint_id(id, network_id) for network_id in networks_of_service(affected))
+
+
+def _ingress_ports(service: Service) -> list[PortConfig]:
+    """Return the allocated ingress ports, except for the proxy's ports if the spec no longer publishes them.
+
+    The allocator releases those in a later commit. A node that received a new route before that would report a port conflict.
+    """
+    requested = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else []
+    released = {HTTP_PORT, HTTPS_PORT} - {port.published_port for port in requested} if service.spec.web else set()
+    ports = (port for port in service.endpoint.ports if port.publish_mode == "ingress")
+    return [port for port in ports if port.published_port not in released]
 
 
 def without_automatic_route(view: StoreView, endpoint: ServiceEndpoint) -> ServiceEndpoint:
