@@ -173,6 +173,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.
+    - `backed_up_at`: the start of the last backup that any primary reported. Nodes do not receive it.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).
     - `retired`: that move has ended, and the placement remains only until the other nodes have dropped their copies.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
@@ -203,5 +204,6 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     writer_images: list[str] = []
     owner: AnonymousVolume | None = None
     retired: bool = False
+    backed_up_at: datetime = EPOCH
     addresses: dict[str, str] = {}
     tracks_lineage: bool = False

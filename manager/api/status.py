@@ -13,7 +13,7 @@ from common.api import http
 from common.auth import caller
 from common.compose.service_names import display_service_name
 from common.errors import NotFound
-from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement, VolumeState
+from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement
 from common.model.stack import ROLLED_BACK
 from common.reasons import ErrorCode
 from manager.api import serializers
@@ -29,7 +29,7 @@ from manager.stacks.builds import describe_sync_failure
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.progress import describe_revision
 from manager.state.request_failures import is_checking_requests
-from manager.state.volumes import find_volume_placement, mounted_volume_names
+from manager.state.volumes import find_volume_placement, last_backup_time, mounted_volume_names
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/status"
@@ -168,12 +168,8 @@ def _volume_json(view: StoreView, placement: VolumePlacement) -> Json:
         "DesiredReplicas": placement.spec.copies,
         "LagSeconds": None if lag is None else round(lag.total_seconds(), 3),
         "BackupTarget": placement.spec.backup.to if placement.spec.backup else "",
-        "LastBackupAt": _optional_time(_primary_state(placement).backed_up_at),
+        "LastBackupAt": _optional_time(last_backup_time(placement)),
     }
-
-
-def _primary_state(placement: VolumePlacement) -> VolumeState:
-    return placement.states.get(placement.primary, VolumeState())
 
 
 def _cluster_json(view: StoreView) -> Json:

@@ -39,6 +39,7 @@ from manager.state.volumes import (
     find_volume_placement,
     is_node_ready,
     is_primary_available,
+    last_backup_time,
     services_pinned_to_volume,
 )
 from manager.store.base import Change, PutObject, StoreView
@@ -223,7 +224,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
         "Note": placement.abort_reason,
         "Trouble": error or describe_move_image_wait(view, placement) or replica_shortage_reason(view, placement),
         "Target": placement.spec.backup.to if placement.spec.backup else "",
-        "BackedUp": primary.backed_up_at if primary.backed_up_at != EPOCH else None,
+        "BackedUp": last_backup_time(placement) if last_backup_time(placement) != EPOCH else None,
         "Saving": {"Since": primary.backup_started_at, "Percent": primary.backup_percent}
         if primary.backup_started_at != EPOCH
         else None,

@@ -32,6 +32,7 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         moves_for_shutdown=False,
         tracks_lineage=True,
         writer_images=[],
+        backed_up_at=EPOCH,
         losses=[VolumeLoss(epoch=loss.epoch) for loss in placement.losses],
         version=Version(),
         updated_at=EPOCH,

@@ -13,6 +13,7 @@ from common.aio.timeouts import wait_event
 from common.model import Node, VolumePlacement, VolumeState
 from manager.state.lookup import node_name
 from manager.state.volume_losses import record_diverged_replicas
+from manager.state.volumes import last_backup_time
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 
@@ -77,10 +78,15 @@ def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeSta
             if state != VolumeState() or node_id == placement.primary:
                 states[node_id] = state
     return [
-        PutObject(record_diverged_replicas(view, replace(by_name[name], states=states), by_name[name].states))
+        PutObject(_apply_states(view, by_name[name], states))
         for name, states in updated.items()
         if states != by_name[name].states
     ]
+
+
+def _apply_states(view: StoreView, placement: VolumePlacement, states: dict[str, VolumeState]) -> VolumePlacement:
+    updated = record_diverged_replicas(view, replace(placement, states=states), placement.states)
+    return replace(updated, backed_up_at=last_backup_time(updated))
 
 
 def _normalize_state(view: StoreView, state: VolumeState) -> VolumeState:

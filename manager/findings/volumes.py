@@ -17,6 +17,7 @@ from manager.state.replication_speed import slow_sync_findings
 from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes import (
     find_volume_conflict,
+    last_backup_time,
     mounted_volume_names,
     services_pinned_to_volume,
 )
@@ -87,8 +88,8 @@ def _backup_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Fi
     if schedule is None or not schedule.every or placement.pending_removal or is_rehearsal(view):
         return
     state = placement.states.get(placement.primary, VolumeState())
-    has_backup = state.backed_up_at != EPOCH
-    age = view.now - (state.backed_up_at if has_backup else placement.created_at)
+    backed_up_at = last_backup_time(placement)
+    age = view.now - (placement.created_at if backed_up_at == EPOCH else backed_up_at)
     is_overdue = age > 2 * timedelta(seconds=schedule.every / SECOND) and state.backup_started_at == EPOCH
     has_failed = state.error.startswith(BACKUP_ERROR_PREFIX)
     if not (is_overdue or has_failed):

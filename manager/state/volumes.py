@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import lru_cache
 
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from common.clock import pending_deadline
 from common.compose.runtime_policy import runtime_policy
 from common.ids import random_object_id
 from common.model import (
+    EPOCH,
     Cluster,
     Node,
     Service,
@@ -517,3 +518,9 @@ def _has_task_using_volume(view: StoreView, node: Node, name: str) -> bool:
         ):
             return True
     return False
+
+
+def last_backup_time(placement: VolumePlacement) -> datetime:
+    """Return the start of the last successful backup, or EPOCH. A new primary reports none until it has read the repository."""
+    reported = placement.states.get(placement.primary, VolumeState()).backed_up_at
+    return placement.backed_up_at if reported == EPOCH else reported

@@ -114,3 +114,9 @@ def test_commands_default_to_the_current_project(tmp_path: Path, monkeypatch: py
         assert "shop" not in run("status", "--all")
         assert rollback in run("rollback", "-d")
         assert run("rollback", "") == run("rollback", "-p", "blog", "shop") == ""
+
+
+@pytest.mark.parametrize(("service_level", "summary"), [("ok", "needs attention"), ("error", "not working")])
+def test_error_means_not_working_only_if_a_service_fails(service_level: str, summary: str) -> None:
+    status = report("error", Services=[service("shop_web", service_level)])
+    assert StatusReport(status, {}).lines()[0] == f"Stack shop: {summary}"

@@ -11,6 +11,7 @@ from common.auth.caller import Caller
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import (
     SECOND,
+    Network,
     Node,
     Service,
     Task,
@@ -26,6 +27,8 @@ from common.model.volume_placement import BackupSchedule, VolumePlacementSpec
 from manager.api import web
 from manager.api.status import PATH
 from manager.api.summaries import summarize_service
+from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
+from manager.dispatcher.volume_states import volume_placement_changes
 from manager.findings.finding import Kind
 from manager.store.base import PutObject
 from manager.web_dns import HostnameChecker
@@ -221,3 +224,34 @@ async def test_deploy_role_sees_only_its_stack_and_view_role_sees_the_cluster(ma
     _, whole = await manager.call("GET", PATH, headers=forwarded_headers(Caller("vera", "view", ())))
     assert (len(whole["Services"]), whole["Cluster"]["ReadyNodes"], whole["Level"]) == (2, 0, "error")
     assert "nodes" in [problem["Check"] for problem in whole["Problems"]]
+
+
+async def test_last_backup_is_still_known_after_a_failover(manager: Api) -> None:
+    container = {"Image": "busybox", "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]}
+    await manager.post("/services/create", {"Name": "db", "TaskTemplate": {"ContainerSpec": container}})
+    store = manager.store
+    backed_up_at = store.view().now
+    await store.commit([PutObject(VolumePlacement(id="v", spec=VolumePlacementSpec(name="data"), primary="lost"))])
+    report = {("lost", "data"): VolumeState(epoch=1, backed_up_at=backed_up_at)}
+    await store.commit(volume_placement_changes(store.view(), report))
+
+    (placement,) = store.view().all(VolumePlacement)
+    await store.commit([PutObject(replace(placement, primary=NODE, epoch=2, states={}))])
+    await store.commit(volume_placement_changes(store.view(), {(NODE, "data"): VolumeState(epoch=2)}))
+
+    (volume,) = (await manager.get(PATH))["Volumes"]
+    assert datetime.fromisoformat(volume["LastBackupAt"]) == backed_up_at
+
+
+async def test_route_that_replaces_port_80_does_not_conflict_with_it(manager: Api) -> None:
+    await deploy(manager, ports=["80:80", "81:81"])
+    await manager.post(f"{STACKS}/shop", deploy_request(project(web={"ports": ["81:81"], **ROUTE})))
+    service = only_service(manager)
+    assert len(service.endpoint.ports) == 2, "the allocator has not run yet"
+
+    view = manager.store.view()
+    (ingress,) = (network for network in view.all(Network) if network.spec.ingress)
+    endpoint = build_service_endpoint(view, endpoint_id(service.id, ingress.id))
+    assert endpoint is not None
+    assert endpoint.web
+    assert [port.published_port for port in endpoint.ports] == [81]
