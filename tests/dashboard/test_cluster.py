@@ -62,6 +62,25 @@ def test_overview_lists_failures_first_with_reason(page, services):
     expect(page.locator(".notice")).to_contain_text("<b>bold</b>")
 
 
+def test_overview_shows_exactly_the_findings_of_status(cluster, page, services):
+    navigate(page, "")
+    services.create("unplaced", "--constraint", "node.labels.missing==true")
+    services.create("partial", "--replicas", "3", "--replicas-max-per-node", "1")
+    rows = page.get_by_role("region", name="Problems").get_by_role("listitem")
+
+    def shows_both_findings():
+        problems = cluster[0].call_api("/shoal/v1/cluster/status")["Problems"]
+        expected = [f"{each['Text']}Suggested fix: {each['Remedy'].replace('`', '')}" for each in problems]
+        levels = [each["Level"] for each in problems if not each["InProgress"]]
+        return levels == ["error", "warning"] and rows.all_text_contents() == expected
+
+    until(shows_both_findings, "the overview shows an error and a warning", every=0.2)
+    expect(rows.locator(".status")).to_have_class(["status bad", "status warn"])
+    services.remove_all()
+    expect(page.get_by_role("heading", name="Cluster is healthy")).to_be_visible()
+    expect(rows).to_have_count(0)
+
+
 def test_scaling(page, services):
     id = services.create("web")
     navigate(page, "services", id)

@@ -1,4 +1,5 @@
 import { sendJson } from "../api";
+import { FindingList } from "../findings/list";
 import { services } from "../live";
 import { resolveLogTarget } from "../logs";
 import { LogPanel } from "../logs/panel";
@@ -10,9 +11,7 @@ import { canManage } from "../session";
 import type { Service, Stack } from "../state";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
-import { summarizeError } from "../ui/errors";
 import { Loading } from "../ui/loading";
-import { Notice } from "../ui/notice";
 import { PageHeader } from "../ui/page-header";
 import { PropertyList } from "../ui/property-list";
 import { Status } from "../ui/status";
@@ -53,17 +52,11 @@ function Serving({ revisions }: { revisions: ServingRevision[] }) {
 }
 
 function Summary({ stack, details, members }: { stack: Stack; details: StackDetails | undefined; members: Service[] }) {
-  const current = details?.Revisions.at(-1);
   const serving = details?.Serving ?? [];
   const hasAddresses = members.some(({ urls, ports }) => urls?.length || ports.length);
   return (
     <>
-      {details?.Trouble && <Notice tone="bad">{details.Trouble}</Notice>}
-      {current?.Status === "failed" && (
-        <Notice tone="warn">
-          Revision {current.Number} failed: {summarizeError(current.Message ?? "")}
-        </Notice>
-      )}
+      <FindingList stack={stack.name} />
       <PropertyList
         items={[
           ["Addresses", hasAddresses && <ServiceEndpoints services={members} />],

@@ -1,3 +1,5 @@
+import { findingTone } from "../findings/finding";
+import { findings } from "../findings/store";
 import { healthByService, services, stacks } from "../live";
 import { pageUrl } from "../router";
 import { ServiceEndpoints } from "../services/endpoints";
@@ -15,11 +17,14 @@ interface StackRow extends Stack {
   label: string;
 }
 
-/** Returns a stack's row, which has the status of its least healthy service. */
+/** Returns a stack's row, which has the status of its least healthy service, or of a more severe finding. */
 export function summarizeStack(stack: Stack, members: readonly Service[]): StackRow {
   const tones = members.map(({ id }) => healthByService.value.get(id)!.tone);
   const tone = tones.reduce((worst, next) => (TONE_RANK[next] < TONE_RANK[worst] ? next : worst), "off");
   const count = (...wanted: Tone[]): number => tones.filter((each) => wanted.includes(each)).length;
+  const finding = findings.value?.find(({ Stack, InProgress }) => Stack === stack.name && !InProgress);
+  if (finding && TONE_RANK[findingTone(finding)] < TONE_RANK[tone])
+    return { ...stack, members, tone: findingTone(finding), label: "needs attention" };
   const [affected, state] = count("bad", "warn")
     ? [count("bad", "warn"), "unhealthy"]
     : [count(tone), tone === "busy" ? "changing" : tone === "good" ? "healthy" : "stopped"];

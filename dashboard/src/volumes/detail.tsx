@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { FindingNotices } from "../findings/list";
 import { findingsOf } from "../findings/store";
 import { sendJson } from "../api";
 import { BackupList } from "../backups/list";
@@ -8,7 +9,6 @@ import { askConfirmation } from "../ui/dialog";
 import { PropertyList } from "../ui/property-list";
 import { PageHeader } from "../ui/page-header";
 import { Status } from "../ui/status";
-import { Notice } from "../ui/notice";
 import { Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import { runWithToast } from "../ui/toast";
@@ -36,7 +36,7 @@ async function remove({ Name, Home, Nodes }: Volume): Promise<boolean> {
 export function VolumeDetail({ volume, consumers, reload }: Props) {
   const [open, setOpen] = useState<"move" | "backup" | "">("");
   const [backupListKey, setBackupListKey] = useState(0); // a new key reloads the list
-  const { tone, label, reason } = volumeHealth(volume, findingsOf("volume", volume.Name));
+  const health = volumeHealth(volume, findingsOf("volume", volume.Name));
   const {
     Name,
     Home,
@@ -75,7 +75,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
       <PageHeader
         title={Name}
         breadcrumbs={[{ title: "Volumes", href: pageUrl("volumes") }]}
-        note={<Status tone={tone}>{label}</Status>}
+        note={<Status tone={health.tone}>{health.label}</Status>}
       >
         {Losses.length > 0 && canCall(`POST ${VOLUMES_PATH}/{name}/ack`) && (
           <button onClick={() => void acknowledge().then(reload)}>Acknowledge loss</button>
@@ -92,12 +92,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
           </button>
         )}
       </PageHeader>
-      {reason && reason !== Losses.at(-1)?.Message && <Notice tone={tone}>{reason}</Notice>}
-      {Losses.map(({ At, Message, Next }) => (
-        <Notice key={At} tone="bad" fix={Next}>
-          {Message}
-        </Notice>
-      ))}
+      <FindingNotices health={health} />
       <PropertyList
         items={[
           ["Primary node", Home],
