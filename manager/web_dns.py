@@ -184,6 +184,8 @@ def _lookup_problem(error: Exception, prober: ProxyProber) -> HostnameProblem:
 
 
 def _suggest_fix(address: str, prober: ProxyProber) -> str:
+    if address in prober.not_listening:
+        return f"the proxy on node {prober.nodes[address]} is not listening yet: check again with `shoal status`"
     if address in prober.nodes:
         return f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP on node {prober.nodes[address]}"
     return f"{_dns_hint(prober)}; if your router does not support hairpin NAT, test from outside your network"

@@ -63,13 +63,17 @@ class ProxyProber(NamedTuple):
     marker: str
     nodes: Mapping[str, str]
     trusted: Sequence[str] = ()
+    not_listening: Sequence[str] = ()  # addresses of nodes whose proxy has never started, or reports an error
 
     @classmethod
     def from_view(cls, view: StoreView) -> ProxyProber:
         config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-        live = (node for node in view.all(Node) if node.status.state != "down" and node.status.addr)
+        live = [node for node in view.all(Node) if node.status.state != "down" and node.status.addr]
         nodes = {node.status.addr: node_name(node) for node in live}
-        return cls(cluster_probe_token(view), nodes, config.trusted if config.proxy_protocol else ())
+        not_listening = [
+            node.status.addr for node in live if node.description.proxy_error or not node.description.haproxy_version
+        ]
+        return cls(cluster_probe_token(view), nodes, config.trusted if config.proxy_protocol else (), not_listening)
 
     async def probe(self, address: str, host: str, port: int = HTTP_PORT) -> ProbeResult:
         """Request `host` from `address`. A redirect to HTTPS is followed."""

@@ -50,7 +50,8 @@ def _format_warnings(status: dict[str, Any], names: Collection[str]) -> list[str
     warnings = []
     for problem in status["Problems"]:
         is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
-        if is_unreachable or problem["Check"] in ("firewall", "requests"):
+        is_node_proxy = problem["Check"] == "proxy" and problem.get("SubjectType") == "node"
+        if is_unreachable or is_node_proxy or problem["Check"] in ("firewall", "requests"):
             remedy = f"; {problem['Remedy']}" if problem["Remedy"] else ""
             warnings.append(escape_control_chars(f"WARNING: {problem['Text']}{remedy}"))
     return warnings

@@ -151,3 +151,19 @@ async def test_unreachable_ca_is_a_warning() -> None:
 def test_dns_hint_omits_private_addresses(private: str) -> None:
     assert "at the public addresses of your nodes, or" in _dns_hint(ProxyProber("", {private: "a"}))
     assert "at your nodes (1.2.3.4), or" in _dns_hint(ProxyProber("", {private: "a", "1.2.3.4": "b"}))
+
+
+@pytest.mark.parametrize(("version", "hint"), [((), "is not listening yet"), ((3, 0), "open ports 80 and 443")])
+async def test_firewall_is_suspected_only_once_the_proxy_has_started(
+    version: tuple[int, ...], hint: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(*_: object) -> str:
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(ProxyProber, "_fetch_response", refuse)
+    checker = HostnameChecker(lambda _: [LOOPBACK])
+    node = Node(id="n", description=NodeDescription(haproxy_version=version), status=NodeStatus(addr=LOOPBACK))
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(Cluster(id="c")), PutObject(node)])
+        await checker.check_hosts(store.view(), [SHOP])
+    assert hint in checker.problems[SHOP].hint
