@@ -57,7 +57,7 @@ def manager_move_route(membership: NodeMembership, is_connected: Callable[[], bo
 
 
 class ManagerMoveAnnouncer:
-    """Announces the local manager's move until each worker has received it."""
+    """Announces the local manager's move to each worker once, and again while it is down: a restored disk has the old address."""
 
     def __init__(self, membership: NodeMembership, manager: LocalManagerClient, peers: PeerClient) -> None:
         self._membership = membership
@@ -80,11 +80,10 @@ class ManagerMoveAnnouncer:
         backoff = Backoff(*RETRY_BACKOFF)
         while True:
             workers = await self._manager.get("/nodes", None, filters='{"role":["worker"]}')
-            if workers is not None:
-                addresses = {address for node in workers if (address := node["Description"].get("Peers"))}
-                await asyncio.gather(*(self._send(move, address, informed) for address in addresses - informed))
-                if addresses <= informed:
-                    return
+            states = {node["Description"].get("Peers"): node["Status"]["State"] for node in workers or ()}
+            informed = {address for address in informed if states.get(address) != "down"}
+            pending = [address for address in states if address and address not in informed]
+            await asyncio.gather(*(self._send(move, address, informed) for address in pending))
             await asyncio.sleep(backoff.next_delay())
 
     async def _send(self, move: ManagerMove, address: str, informed: set[str]) -> None:
