@@ -1,13 +1,16 @@
 """Applies the events of a server's life. Each starts on a healthy cluster, and ends with all members running."""
 
 import itertools
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
+from common.protocol.checkup import CLUSTER_CHECKUP_PATH
+from examples.lab.cluster import PORT
 from examples.lab.host import Host
 from tests.databases.life.invariants import InvariantChecker
-from tests.databases.life.site import Site, require, retry
+from tests.databases.life.site import Site, log, require, retry
 from tests.databases.row_cluster import TARGET, VOLUME
 
 RENEWAL_AGE = 65 * 86400  # seconds after which a node certificate is due for renewal, but still valid
@@ -116,12 +119,31 @@ class ServerEvents:
     def restore(self, host: Host) -> None:
         """Restore the provider's snapshot, and boot before a failover."""
         self._restore_disk(host)
-        self._site.boot(host)
+        self._boot_restored(host)
 
     def slow_restore(self, host: Host) -> None:
         self._restore_disk(host)
         self._continue_without(host)
-        self._site.boot(host)
+        self._boot_restored(host)
+
+    def _boot_restored(self, host: Host) -> None:
+        """Boot the host. If it can neither find a manager nor be contacted by one, run the command that `doctor` names."""
+        site = self._site
+        others = [manager for manager in site.managers if manager is not host]
+        known_addresses = site.identity(host).managers
+        knows_manager = any(f"{manager.ip}:{PORT}" in known_addresses for manager in others)
+        has_expired = site.certificate(host).not_after < site.now()
+        site.boot(host)
+        if others and has_expired and not knows_manager:
+            command = retry(partial(self._read_reconnect_command, others[0]))
+            log(f"  as doctor advises: shoal {command}")
+            site.shoal(*command.split(), host=host)
+
+    def _read_reconnect_command(self, manager: Host) -> str:
+        report = self._site.call(CLUSTER_CHECKUP_PATH, manager, method="POST", body={})
+        commands = re.findall(r"`shoal (swarm join \S+)`", str(report))
+        require(commands, f"doctor names no command to reconnect: {report}")
+        return commands[0]
 
     def _restore_disk(self, host: Host) -> None:
         self._abandon_disk(host)

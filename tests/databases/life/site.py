@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from common.identity.certificate import Certificate
-from common.identity.file import NodeIdentityFile
+from common.identity.file import NodeIdentity, NodeIdentityFile
 from examples.lab.cluster import MANAGER_TIMEOUT, PORT
 from examples.lab.host import Host
 from examples.lab.layout import LabError
@@ -143,9 +143,11 @@ class Site:
         require(leaders, "the cluster has no leader")
         return leaders[0]
 
+    def identity(self, host: Host) -> NodeIdentity:
+        return NodeIdentityFile(host.disk / "shoal").load()
+
     def certificate(self, host: Host) -> Certificate:
-        identity = NodeIdentityFile(host.disk / "shoal").load()
-        return Certificate.from_pem(identity.certificate)
+        return Certificate.from_pem(self.identity(host).certificate)
 
     def describe(self) -> str:
         """Return the managers' view of the cluster, for diagnosing a failure."""
