@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.clock import pending_deadline
 from common.model import Service, Task
 from common.model.service import UpdateGap
-from manager.loops.base import Requeue, TaskEvent
+from manager.loops.base import Requeue, TaskEvent, classify_task_change
 from manager.state.backends.hold import MAX_HOLD_TIME, frontend_ids, is_in_update_gap
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -23,7 +23,9 @@ class UpdateGapLoop:
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
-        return (subject.service_id if isinstance(subject, Task) else subject.id,)
+        if not isinstance(subject, Task):
+            return (subject.id,)
+        return (subject.service_id,) if classify_task_change(change) in self.kinds else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
         return [service.id for service in view.all(Service) if service.update_gap or frontend_ids(service)]

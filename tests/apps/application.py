@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
@@ -182,7 +183,7 @@ class Application:
                 return [visit()]
             except (*REQUEST_ERRORS, AssertionError) as error:
                 if not errors or repr(error) != repr(errors[-1]):
-                    print(f"{self.project.name}: retrying after {error!r:.200}", flush=True)  # noqa: T201
+                    print(f"{self.project.name}: retrying after {error!r:.200}", file=sys.stderr)  # noqa: T201
                 errors.append(error)
                 return []
 
