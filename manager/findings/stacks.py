@@ -10,6 +10,7 @@ from common.protocol.checkup import WARNING
 from common.text.commits import format_commit
 from manager.findings.finding import Finding, Kind
 from manager.stacks.builds import describe_sync_remedy, find_failing_build
+from manager.stacks.deploy_history import find_latest_deploy
 from manager.state.progress import describe_revision
 from manager.store.base import StoreView
 
@@ -24,16 +25,16 @@ def stack_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
 def _sync_findings(stack: Stack) -> Iterator[Finding]:
     """Report why a followed repository is not deployed. Each commit has its own alert, so each is notified once."""
     name = stack.spec.name
-    remedy = describe_sync_remedy(name)
     if stack.sync_error:
         text = f"stack {name} cannot poll its repository: {stack.sync_error}"
+        remedy = f"once it is accessible, run `shoal stack sync {name}`"
         yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, f"{STACK_ALERT_PREFIX}{name}")
 
     if build := find_failing_build(stack):
         commit = format_commit(build.source.commit, build.source.subject)
         text = f"stack {name} cannot deploy commit {commit}: {build.error}"
         alert_subject = f"{STACK_ALERT_PREFIX}{name} at {format_commit(build.source.commit)}"
-        yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, alert_subject)
+        yield Finding(Kind.DEPLOY, WARNING, name, text, describe_sync_remedy(name), name, alert_subject)
 
 
 def _rollback_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
@@ -46,8 +47,13 @@ def _rollback_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
 
     name = stack.spec.name
     cause = describe_revision(view, revision)
-    text = f"revision {revision.number} of stack {name}{describe_origin(revision)} failed: {cause}"
-    yield Finding(Kind.DEPLOY, WARNING, name, text, "fix the cause, then deploy again", name, min(services))
+    origin = describe_origin(revision)
+    remedy = "fix the cause, then deploy again"
+    if stack.follow and (build := find_latest_deploy(stack, revision).build):
+        origin = f" from commit {format_commit(build.source.commit, build.source.subject)}"
+        remedy = f"push a fix or correct a variable, then run `shoal stack sync {name}`"
+    text = f"revision {revision.number} of stack {name}{origin} failed: {cause}"
+    yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, min(services))
 
 
 def describe_origin(revision: Revision) -> str:
