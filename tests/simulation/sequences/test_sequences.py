@@ -207,6 +207,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "push during a build",
         (builds, "cancel_build", lambda stack, *_: stack),
     ),
+    "last commit counts as serving": (
+        "serving-commit-is-true",
+        "followed stack",
+        ("manager.stacks.serving.find_running_revision", lambda stack, _: stack.current_revision),
+    ),
     "prune ignores revisions": (
         "prune-keeps-needed-data",
         "prune before a rollback",

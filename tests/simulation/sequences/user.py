@@ -8,6 +8,7 @@ from pathlib import Path
 
 from common.one_off import ONE_OFF_LABEL
 from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, container_of, role_of
+from tests.simulation.sequences.history import check_pushed_commit
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import ROLES, Project
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
@@ -211,6 +212,7 @@ class StackUser:
     def _check_push(self, result: Result) -> None:
         if not self._stopped_roles():  # unlike `up`, a commit leaves them stopped
             self.check_up(result)
+            check_pushed_commit(self._target, self.checks, self.file, result.code)
 
     def do_push(self) -> None:
         if self._stopped_roles() - {"migrate"}:

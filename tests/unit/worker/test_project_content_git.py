@@ -276,3 +276,12 @@ def test_a_read_only_directory_keeps_its_upload_through_an_upgrade_and_its_remov
     volume.commit()
     volume.up()
     assert volume.files() == {"upload": "real"}
+
+
+def test_lfs_pointer_is_reported_without_stopping_a_script(volume):
+    write_files(
+        volume.checkout, {"logo": f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 9\n"}
+    )
+    volume.up()
+    assert "LFS pointers: ./app/logo" in volume.warnings
+    assert not volume.blockers
