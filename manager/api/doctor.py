@@ -80,10 +80,7 @@ class DoctorApi(Endpoints):
         )
 
         # The findings come last, because they include the results of the DNS checks.
-        findings = await asyncio.to_thread(self._list_findings, self._context.store.frozen_view())
-        if not any(member.leader for member in self._context.group.members()):
-            findings = [NO_LEADER, *(finding for finding in findings if finding.topic != NO_LEADER.topic)]
-        findings += web_findings
+        findings = [*await self._check_state(), *web_findings]
         unreachable = {}
         for node, response in zip(nodes, responses, strict=True):
             if isinstance(response, UnreachableNode):
@@ -96,6 +93,13 @@ class DoctorApi(Endpoints):
         findings += await check_peer_ports([node for node in checked if node.id not in data_path.probed], slots)
         names = sorted(map(node_name, checked))
         return http.json_response(ClusterCheckup(nodes=names, findings=findings, unreachable=unreachable))
+
+    async def _check_state(self) -> list[DoctorFinding]:
+        findings = await asyncio.to_thread(self._list_findings, self._context.store.frozen_view())
+        if any(member.leader for member in self._context.group.members()):
+            return findings
+        # Without a leader, the stored reachability of the managers is outdated.
+        return [NO_LEADER, *(finding for finding in findings if finding.topic != NO_LEADER.topic)]
 
     def _list_findings(self, view: StoreView) -> list[DoctorFinding]:
         """Return the findings and the advice. A check that raises does not hide the others."""

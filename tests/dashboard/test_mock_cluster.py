@@ -182,7 +182,7 @@ def test_last_line_of_an_error_is_not_truncated(visit, serve, width):
     error = f'task: non-zero exit (1): File "app.py", line 836, in connect | sock.connect(address) | {cause}'
     server.mock.cluster["services"][0]["health"] |= {"state": "failed", "why": error, "running": 0}
     page = visit(server.address, viewport={"width": width, "height": 800})
-    for route, cell in (("", ".reason"), ("services", ".table-reason td")):
+    for route, cell in (("", ".findings a"), ("services", ".table-reason td")):
         navigate(page, route)
         reason = page.locator(cell).filter(has_text=f"exit 1: {cause}")
         assert reason.evaluate("cell => cell.scrollWidth <= cell.clientWidth && cell.scrollHeight <= cell.clientHeight")

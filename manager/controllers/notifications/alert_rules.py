@@ -95,21 +95,7 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
     if alert.topic == DEPLOYS and alert.subject.startswith(STACK_ALERT_PREFIX):
         return _describe_sync_resolution(view, alert.stack)
     if alert.topic in SERVICE_TOPICS:
-        service = next(iter(view.find(Service, "name", alert.subject)), None)
-        if service is None:
-            return f"service {alert.subject} was removed"
-        if alert.topic == DEPLOYS:
-            progress = current_progress(view, service)
-            is_deployed = progress is None or progress.state in REACHED_STATES
-            return f"service {alert.subject} runs its deployed version" if is_deployed else ""
-        if alert.topic == UPDATES:
-            return (
-                ""
-                if awaits_approval(service)
-                else f"the update of service {alert.subject} is no longer awaiting approval"
-            )
-        healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
-        return f"service {alert.subject} is healthy again" if healthy else ""
+        return _describe_service_resolution(view, alert)
     if alert.topic in VOLUME_TOPICS:
         exists = find_volume_placement(view, alert.subject) is not None
         return (
@@ -126,3 +112,18 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
         return f"node {alert.subject} was removed"
     confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else alert.subject in reporting
     return f"node {alert.subject}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
+
+
+def _describe_service_resolution(view: StoreView, alert: Alert) -> str:
+    name = alert.subject
+    service = next(iter(view.find(Service, "name", name)), None)
+    if service is None:
+        return f"service {name} was removed"
+    if alert.topic == DEPLOYS:
+        progress = current_progress(view, service)
+        is_deployed = progress is None or progress.state in REACHED_STATES
+        return f"service {name} runs its deployed version" if is_deployed else ""
+    if alert.topic == UPDATES:
+        return "" if awaits_approval(service) else f"the update of service {name} is no longer awaiting approval"
+    is_healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
+    return f"service {name} is healthy again" if is_healthy else ""
