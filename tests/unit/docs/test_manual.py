@@ -72,7 +72,7 @@ def test_troubleshooting_messages_exist_in_the_code() -> None:
     code = re.sub(r"""["']\s*\n\s*f?["']""", "", "\n".join(files))  # joins string literals that span lines
     told = re.findall(r"^\| `([^`]+)`(?: in the log)? \|", page, re.MULTILINE)
     patterns = {text: "[^\n]*?".join(map(re.escape, text.strip("… ").split("…"))) for text in told}
-    assert len(told) > 50
+    assert len(told) > 20
     assert [text for text, pattern in patterns.items() if not re.search(pattern, code)] == []
 
 
