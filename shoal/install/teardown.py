@@ -107,12 +107,12 @@ def _remove_networks(settings: DaemonSettings) -> None:
     remove_wireguard_go_device(WIREGUARD_INTERFACE + settings.instance_suffix)
 
     name = settings.nft_table
-    nat_tables = [f"inet {name}", f"inet {name}_svc"]
+    nat_tables = [name, f"{name}_svc"]
     standby_tables = [table + nft.STANDBY_TABLE_SUFFIX for table in nat_tables]
-    for table in (*nat_tables, *standby_tables, f"inet {name}_wg"):
-        nft.apply_nft_script(f"table {table}\ndelete table {table}\n")
+    for table in (*nat_tables, *standby_tables, f"{name}_wg"):
+        nft.apply_nft_script(nft.delete_table_script(table))
     with suppress(nft.NftError):  # the kernel may lack this family
-        nft.apply_nft_script(f"table bridge {name}\ndelete table bridge {name}\n")
+        nft.apply_nft_script(nft.delete_table_script(name, "bridge"))
 
 
 def _remove_mounts(settings: DaemonSettings) -> None:

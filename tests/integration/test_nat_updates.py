@@ -125,3 +125,19 @@ def test_rejected_replacement_keeps_the_old_table() -> None:
             nft.replace_nat_table(TABLE, render_invalid_table)
 
     assert run_under_load(fail_to_replace) == 0
+
+
+def test_new_table_needs_no_standby() -> None:
+    rendered = []
+
+    def render_empty_table(name: str) -> str:
+        rendered.append(name)
+        return f"table inet {name}"
+
+    def create_and_replace(nft: NftContext) -> None:
+        nft.replace_nat_table("new", render_empty_table)
+        nft.replace_nat_table("new", render_empty_table)
+        nft.apply("delete table inet new")
+
+    run_under_load(create_and_replace)
+    assert rendered == ["new", "new" + STANDBY_TABLE_SUFFIX, "new"]

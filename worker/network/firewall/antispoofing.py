@@ -17,7 +17,7 @@ import structlog
 from worker.network.checks import NftTable
 from worker.network.kernel import expressions as nf
 from worker.network.kernel.netlink import NETLINK_NETFILTER, NetlinkMessage, NetlinkSocket
-from worker.network.kernel.nft import NftContext, NftError
+from worker.network.kernel.nft import NftContext, NftError, delete_table_script
 from worker.network.model.records import NetworkEndpoint
 
 log = structlog.get_logger()
@@ -28,8 +28,7 @@ _MAC_REWRITE_RULE = (
 
 def antispoofing_table_script(name: str, *, rewrite_macs: bool = True) -> str:
     """Return the script that creates the table with empty sets, replacing any existing table of that name."""
-    return f"""table bridge {name}
-delete table bridge {name}
+    return f"""{delete_table_script(name, "bridge")}
 table bridge {name} {{
   set ports {{ type ifname; }}
   set macs {{ type ifname . ether_addr; }}

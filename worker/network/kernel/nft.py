@@ -52,11 +52,16 @@ class NftContext:
         just after it. A temporary copy translates such packets. If a crash leaves that copy behind, the next call removes it.
         """
         standby = name + STANDBY_TABLE_SUFFIX
-        self.apply(_delete_table_script(standby) + render(standby))
+        existing = self.apply("list tables inet").split()
+        if name not in existing and standby not in existing:
+            self.apply(render(name))
+            return
+
+        self.apply(delete_table_script(standby) + render(standby))
         try:
-            self.apply(_delete_table_script(name) + render(name))
+            self.apply(delete_table_script(name) + render(name))
         finally:
-            self.apply(_delete_table_script(standby))
+            self.apply(delete_table_script(standby))
 
     def _drop_cache(self) -> None:
         """Free the library's ruleset cache, which takes half a megabyte per table and is outdated by the next change.
@@ -82,9 +87,9 @@ def apply_nft_script(script: str) -> str:
         nft.close()
 
 
-def _delete_table_script(name: str) -> str:
-    """Return the script that deletes an inet table if it exists."""
-    return f"table inet {name}\ndelete table inet {name}\n"
+def delete_table_script(name: str, family: str = "inet") -> str:
+    """Return the script that deletes a table if it exists."""
+    return f"table {family} {name}\ndelete table {family} {name}\n"
 
 
 def reserve_low_fds() -> None:

@@ -21,7 +21,7 @@ from pathlib import Path
 from worker.network.kernel import expressions as nf
 from worker.network.kernel import namespaces, nft, rtnl
 from worker.network.kernel.netlink import NETLINK_NETFILTER, NetlinkMessage, NetlinkSocket
-from worker.network.kernel.nft import NftError
+from worker.network.kernel.nft import NftError, delete_table_script
 
 TABLE = "shoal_return"
 _FAMILIES = {"inet": nf.INET, "netdev": nf.NETDEV}
@@ -86,7 +86,7 @@ def _write_rules(interface: str) -> None:
 
 def _table_script(interface: str) -> str:
     """Return the script that replaces the tables. It contains everything except `_raw_rules`."""
-    old = "".join(f"table {family} {TABLE}\ndelete table {family} {TABLE}\n" for family in _FAMILIES)
+    old = "".join(delete_table_script(TABLE, family) for family in _FAMILIES)
     return f"""{old}table inet {TABLE} {{
   chain zone {{
     type filter hook prerouting priority raw; policy accept;

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from worker.network.kernel.nft import delete_table_script
 from worker.network.wireguard.keys import TUNNEL_PREFIX
 
 
@@ -18,7 +19,7 @@ def leak_guard_table_script(name: str, interface: str, networks: Collection[tupl
     verdict = f"udp dport {{ {', '.join(map(str, ports))} }} accept" if ports else "drop"
     tunnel_rule = f"ip6 saddr {TUNNEL_PREFIX} ip6 daddr {TUNNEL_PREFIX} {verdict}"
     drop_rules = "\n    ".join(_drop_rule(port, networks) for port in ports)
-    return f"""{nft_delete_table_script(name)}
+    return f"""{delete_table_script(name)}
 table inet {name} {{
   chain incoming {{
     type filter hook prerouting priority raw; policy accept;
@@ -39,10 +40,6 @@ table inet {name} {{
   }}
 }}
 """
-
-
-def nft_delete_table_script(name: str) -> str:
-    return f"table inet {name}\ndelete table inet {name}"
 
 
 def _drop_rule(port: int, networks: Collection[tuple[int, int]]) -> str:

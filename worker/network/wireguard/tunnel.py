@@ -231,7 +231,7 @@ class WireGuardTunnel:
         self._handshakes = HandshakeOrder()
         if self._applied is not None or self._guarded_networks != frozenset():
             await self._threads.run(partial(device.remove_wireguard_device, self._name))
-            await self._threads.run(partial(nft.apply_nft_script, leak_guard.nft_delete_table_script(self._table)))
+            await self._threads.run(partial(nft.apply_nft_script, nft.delete_table_script(self._table)))
             self._applied, self._guarded_networks, self._local_address = None, frozenset(), ""
 
     # -- background task
