@@ -344,6 +344,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
             group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
             group.create_task(run_with_restarts("firewall", self._networks.firewall_watcher.run), name="firewall")
+            group.create_task(self._networks.repair_drift(), name="network repair")
             group.create_task(run_with_restarts("disk pressure", self._disk_monitor.run), name="disk pressure")
             group.create_task(relay_cluster_events(self._events, manager), name="cluster events")
             group.create_task(users.watch_user_updates(), name="users")

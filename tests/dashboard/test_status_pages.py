@@ -12,7 +12,7 @@ from tests.dashboard.live_node import PHONE, button, open_route, running_node, s
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.services import Services
-from tests.harness.wait import until
+from tests.harness.warm import without_network_repair
 
 INITIAL_ROUTE = ""  # the fixture `page` starts at the overview
 REGISTRY = "127.0.0.1:5000"
@@ -22,7 +22,7 @@ CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text()
 
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
-    with running_node("--registry", REGISTRY) as (daemon, services):
+    with without_network_repair(), running_node("--registry", REGISTRY) as (daemon, services):
         for tag in ("1.0", "2.0"):
             daemon.docker("tag", "busybox", f"{REGISTRY}/team/app:{tag}")
             daemon.docker("push", "--quiet", f"{REGISTRY}/team/app:{tag}")
@@ -81,28 +81,16 @@ def test_registry_tags_can_be_listed_removed_and_pruned(shoald: Daemon, page: Pa
 
 def test_doctor_finds_and_repairs_downed_bridge(shoald: Daemon, page: Page) -> None:
     bridge = shoald.docker("network", "ls", "-qf", "name=ingress", "--no-trunc").strip()[:12]
+    run("ip", "-n", shoald.netns, "link", "set", f"br-{bridge}", "down")
+    open_route(page, "network")
     broken = page.locator(".doctor-list li.error")
-    repaired = page.locator(".doctor-list li.repaired")
-
-    def break_and_repair() -> bool:
-        """Return False if the node's automatic scan has repaired the bridge first."""
-        run("ip", "-n", shoald.netns, "link", "set", f"br-{bridge}", "down")
-        open_route(page, "network")
-        page.reload()
-        expect(page.get_by_text("Checked 1 node")).to_be_visible()
-        if not broken.count():
-            return False
-
-        expect(broken.first).to_contain_text("Suggested fix: run shoal doctor --repair")
-        expect(page.locator(".doctor-list li").first).to_have_class("error")
-        page.get_by_label("Network checks only").check()
-        expect(page.locator(".doctor-list li")).to_have_count(broken.count())
-        button(page, "Repair").click()
-        page.get_by_role("dialog").get_by_role("button", name="Repair").click()
-        expect(repaired.or_(page.get_by_text("No network problems found")).first).to_be_visible()
-        return repaired.count() > 0
-
-    until(break_and_repair, "the page has repaired the bridge")
+    expect(broken.first).to_contain_text("Suggested fix: run shoal doctor --repair")
+    expect(page.locator(".doctor-list li").first).to_have_class("error")
+    page.get_by_label("Network checks only").check()
+    expect(page.locator(".doctor-list li")).to_have_count(broken.count())
+    button(page, "Repair").click()
+    page.get_by_role("dialog").get_by_role("button", name="Repair").click()
+    expect(page.locator(".doctor-list li.repaired").first).to_be_visible()
     expect(broken).to_have_count(0)
 
 

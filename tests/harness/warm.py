@@ -8,6 +8,7 @@ session and network namespace.
 A daemon started this way gets its own fork server for its children. A fork server exits with its owner.
 """
 
+import asyncio
 import atexit
 import ctypes
 import gc
@@ -57,6 +58,7 @@ _EXEC_ONLY_OPTIONS = (
     "gids",
     "uid",
 )
+_NO_REPAIR_VARIABLE = "TEST_WITHOUT_NETWORK_REPAIR"
 _MAX_REQUEST_BYTES = 1 << 20
 _CMDLINE_BYTES = 1000  # reserved for the visible command line
 
@@ -91,6 +93,16 @@ def use_fork_server() -> Iterator[None]:
         yield
     finally:
         subprocess.Popen = original  # type: ignore[misc]
+
+
+@contextmanager
+def without_network_repair() -> Iterator[None]:
+    """Fork daemons that repair their networks only on request, for tests that cause drift and then inspect it."""
+    os.environ[_NO_REPAIR_VARIABLE] = "1"
+    try:
+        yield
+    finally:
+        del os.environ[_NO_REPAIR_VARIABLE]
 
 
 def launch(
@@ -285,6 +297,10 @@ def _set_up_child(fork_request: dict[str, Any], fds: list[int]) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, tuple(fork_request["files"]))
     os.environ.clear()
     os.environ.update(fork_request["env"])
+    if _NO_REPAIR_VARIABLE in os.environ:
+        from worker.network.assembly.networks import LocalNetworkManager
+
+        LocalNetworkManager.repair_drift = lambda _: asyncio.sleep(0)
 
 
 def _enter_namespaces(namespaces: int, kinds: int) -> None:

@@ -60,9 +60,3 @@ def _list_resources(shoald: Daemon) -> set[str]:
             for item in shoald.call_api(f"/{kind}s")
         ),
     }
-
-
-@pytest.fixture
-def no_automatic_network_repair(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep an in-process node's scan from repairing drift before the test has seen it."""
-    monkeypatch.setattr("worker.network.doctor.doctor.STARTUP_DELAY", 3600)

@@ -7,6 +7,7 @@ from tests.harness.cluster import daemon_cluster
 from tests.harness.daemon import Daemon
 from tests.harness.machine import run
 from tests.harness.wait import until
+from tests.harness.warm import without_network_repair
 
 LEVELS = ("error", "warning", "unknown", "repaired")
 DROP_FORWARD_RULES = "{ chain FORWARD { type filter hook forward priority 0; policy drop; }; }"
@@ -28,7 +29,7 @@ def error_topics(node: Daemon) -> set[str]:
 
 
 def test_doctor_reports_and_repairs_failures_on_manager_and_worker() -> None:
-    with daemon_cluster(1, 1) as cluster:
+    with without_network_repair(), daemon_cluster(1, 1) as cluster:
         manager, worker = cluster.daemons
         until(lambda: error_topics(manager) == set(), "the new cluster reports no errors", every=0.5)
         assert error_topics(worker) == set()

@@ -14,6 +14,7 @@ from examples.lab.layout import LabError
 from tests.harness.lab import ClusterLab, call_host_api, service_containers
 from tests.harness.lab import lab as make
 from tests.harness.sniff import FrameCounts, capture_frames
+from tests.harness.warm import without_network_repair
 from tests.integration.test_overlay import container_address, fetch, fetch_each, network, service
 
 DEVICE, KEY_FILE = "wg-shoal", "/run/shoal/network/wireguard.json"
@@ -45,7 +46,7 @@ GLOBAL_FLAGS = ("--mode", "global", "--hostname", PLAINTEXT)
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[ClusterLab]:
-    with make(managers=1, workers=2) as cluster:
+    with without_network_repair(), make(managers=1, workers=2) as cluster:
         yield cluster
 
 
@@ -260,8 +261,7 @@ def test_plaintext_vxlan_frames_are_dropped(lab: ClusterLab) -> None:
             return capture.texts.total()
 
         assert count_delivered_frames(worker2) == 0  # with its own rules, worker2 would not even send the frames
-        # A daemon's background scan may restore its rules at any time.
-        lab.cluster.until(lambda: count_delivered_frames(worker1, worker2) == 5, "only the rules drop the frames")
+        assert count_delivered_frames(worker1, worker2) == 5, "only the rules drop the frames"
         with pytest.raises(LabError, match="table shoal_wg"):
             run_doctor(lab)
         assert "repaired" in lab.managers[0].shoal("network", "doctor", "--repair")

@@ -1,5 +1,6 @@
 """Tests that the network doctor on one node reports and repairs broken kernel state."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness.netns import in_namespace
 from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment, tcp
+from tests.harness.wait import eventually
 from tests.integration.test_network_dns import dns_lookup
 from tests.integration.test_network_services import make_service_endpoint
 from tests.integration.test_network_tunnels import make_overlay, make_peer
@@ -22,9 +24,8 @@ VIP = "10.50.0.200"
 
 
 @pytest.fixture(autouse=True)
-def _quick(monkeypatch: pytest.MonkeyPatch, no_automatic_network_repair: None) -> None:
-    """Shorten the doctor's waits, and prevent automatic repairs before the test has examined the damage."""
-    monkeypatch.setattr(doctor, "FLUSH_POLL_INTERVAL", 3600.0)
+def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the doctor's waits."""
     monkeypatch.setattr(doctor, "RECHECK_DELAY", 0.01)
     monkeypatch.setattr(dns_checks, "QUERY_TIMEOUT", 0.05)
 
@@ -159,3 +160,15 @@ async def test_repair_restores_container_connectivity() -> None:
         await scenario.diagnose(repair=True, networks=("app",))
         assert await dns_lookup(scenario.sandbox.path, "web") == (0, [VIP])
         scenario.ip("route", "get", "192.0.2.77", inside=True)
+
+
+async def test_background_scan_repairs_drift(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(doctor, "STARTUP_DELAY", 0)
+    async with network_testbed() as node, asyncio.TaskGroup() as group:
+        in_namespace(node.host.inside, "nft", "flush", "table", "inet", node.settings.nft_table)
+        assert await node.networks.doctor.run_checks()
+
+        repair = group.create_task(node.networks.repair_drift())
+        await eventually(lambda: node.networks.doctor.repairs["table"])
+        repair.cancel()
+        assert await node.networks.doctor.run_checks() == []

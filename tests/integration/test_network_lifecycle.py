@@ -297,8 +297,7 @@ async def test_concurrent_sandboxes_get_distinct_addresses() -> None:
         until(lambda: not node.leftovers(), "nothing is left")
 
 
-async def test_nft_errors_reach_the_caller(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("worker.network.doctor.doctor.FLUSH_POLL_INTERVAL", 3600.0)
+async def test_nft_errors_reach_the_caller() -> None:
     async with network_testbed() as node:
         in_namespace(node.host.inside, "nft", "delete", "table", "inet", node.settings.nft_table)
         with pytest.raises(NftError):

@@ -12,7 +12,6 @@ from worker.network.base import LocalNodeInfo
 from worker.network.wireguard import keys
 
 
-@pytest.mark.usefixtures("no_automatic_network_repair")
 async def test_containers_communicate_on_bridge_with_small_mtu() -> None:
     async with network_testbed() as node:
         await node.networks.create(spec_with_subnet("small", "10.50.0.0/24", options={"mtu": "1200"}))

@@ -147,7 +147,6 @@ async def test_standalone_node_creates_no_tunnel() -> None:
         await eventually(lambda: node.leftovers() == [])
 
 
-@pytest.mark.usefixtures("no_automatic_network_repair")
 async def test_encrypted_network_sends_only_through_wireguard() -> None:
     async with network_testbed() as node:
         network, key = make_overlay(encrypted=""), keys.make_key_pair(bytes(32)).public

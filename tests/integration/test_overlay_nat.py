@@ -63,7 +63,6 @@ def test_overlay_and_ingress_carry_traffic_behind_nat(cluster_behind_nat: Cluste
 
 
 @pytest.mark.parametrize("repaired_by", ["restart", "doctor"])
-@pytest.mark.usefixtures("no_automatic_network_repair")
 async def test_tunnel_with_unassigned_source_address_is_replaced(repaired_by: str) -> None:
     """Earlier releases always used the advertised address as the source, and their devices survive an upgrade."""
     async with network_testbed() as node:

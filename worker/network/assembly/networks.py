@@ -241,8 +241,6 @@ class LocalNetworkManager:
             (self._vips.run, "service VIPs"),
             (partial(self._wireguard.run, self._sync_encrypted_networks), "encryption"),
             (self._dns.resolver.run, "resolver"),
-            (self.doctor.run, "network doctor"),
-            (partial(self.doctor.watch_for_flush, self._settings.nft_table), "firewall watch"),
             (self._relays.run, "published port relay"),
             (self._attachments.retry_failed_detaches, "network detach retries"),
         )
@@ -462,6 +460,13 @@ class LocalNetworkManager:
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         await self._cluster.set_endpoints(endpoints)
+
+    async def repair_drift(self) -> None:
+        """Keep repairing what other programs change in the kernel, until canceled."""
+        watch_for_flush = partial(self.doctor.watch_for_flush, self._settings.nft_table)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(run_with_restarts("network doctor", self.doctor.run), name="network doctor")
+            group.create_task(run_with_restarts("firewall watch", watch_for_flush), name="firewall watch")
 
     async def diagnose(
         self, networks: Sequence[str], *, repair: bool
