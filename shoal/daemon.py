@@ -30,6 +30,7 @@ from common.masking import mask_nested_credentials, mask_process_command_line
 from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal import data_format, memory
 from shoal.directory_lock import ROOT_MODE, STATE_MODE, lock_directory
+from shoal.live_upgrade import check_live_upgrade
 from shoal.settings import load_settings
 from shoal.supervisor import ManagerProcessSupervisor
 from worker.volumes.pool.layout import VolumePoolLayout
@@ -44,6 +45,7 @@ def main(argv: Sequence[str]) -> int:
     try:
         settings, check = load_settings(argv)
         mask_process_command_line()
+        check_live_upgrade(settings)
         if check:
             masked = msgspec.json.encode(mask_nested_credentials(msgspec.json.decode(encode_settings(settings))))
             sys.stdout.write(msgspec.json.format(masked, indent=2).decode() + "\n")

@@ -28,11 +28,16 @@ class DataFormatStamp(msgspec.Struct, frozen=True):
     shoal: str = "0.1.0"  # default: the last release without a stamp
 
 
+def read_stamp(root: Path) -> DataFormatStamp:
+    """Read the directory's stamp. Raises OSError, MsgspecError."""
+    return msgspec.json.decode((root / "format.json").read_bytes(), type=DataFormatStamp)
+
+
 def check_data_format(root: Path) -> None:
     """Check the directory's format stamp and update it. Raises Conflict if the format is newer than this release supports."""
     path = root / "format.json"
     try:
-        stamp: DataFormatStamp | None = msgspec.json.decode(path.read_bytes(), type=DataFormatStamp)
+        stamp: DataFormatStamp | None = read_stamp(root)
     # The stamp is missing or was corrupted by a power failure, so assume a readable format.
     except (FileNotFoundError, msgspec.MsgspecError):
         stamp = DataFormatStamp() if (root / "swarm").exists() else None

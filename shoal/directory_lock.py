@@ -38,3 +38,12 @@ def lock_directory(name: str, directory: Path, mode: int) -> Iterator[None]:
                 f"{name} directory {directory} is in use by another shoald: stop it, or choose another directory with --{name}"
             ) from None
         yield
+
+
+def is_directory_locked(directory: Path) -> bool:
+    try:
+        with open(directory / "lock") as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False

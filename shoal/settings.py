@@ -149,9 +149,9 @@ def load_settings(argv: Sequence[str], environ: Mapping[str, str] | None = None)
     return validate_settings(_build_settings(values)), check
 
 
-def find_root_directory() -> Path:
-    """Return the root directory of a daemon that is started without flags. Raises InvalidArgument."""
-    return _build_settings(_from_file_and_environment(None, os.environ)).root
+def read_configured_settings() -> DaemonSettings:
+    """Return the settings of a daemon that is started without flags. Raises InvalidArgument."""
+    return _build_settings(_from_file_and_environment(None, os.environ))
 
 
 def find_configured_runtime() -> str:

@@ -56,12 +56,6 @@ def find_failover_labels(spec: ServiceSpec) -> dict[str, str]:
     return {}
 
 
-def uses_manual_failover(spec: ServiceSpec) -> bool:
-    container = spec.task_template.container_spec
-    mounts = container.mounts if container else ()
-    return any(mount_placement_labels(mount).get(FAILOVER_AFTER_LABEL) == NEVER for mount in mounts)
-
-
 def parse_placement_spec(name: str, labels: Mapping[str, str]) -> VolumePlacementSpec:
     """Build a volume's spec from its labels. Raises ValueError."""
     fields = {key: _parse_label(key, labels[label]) for label, key in PLACEMENT_LABELS.items() if label in labels}

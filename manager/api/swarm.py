@@ -77,12 +77,7 @@ class SwarmApi(Endpoints):
         ]
 
     async def report_legacy_idle_status(self, _: web.Request) -> web.Response:
-        """Tell a daemon of release de89a830 whether its node has a session. The reply never allows suspending this manager.
-
-        Such a daemon can keep running through an upgrade, so a manager that it resumes runs the new code. The daemon then polls this
-        route every 10 ms, and blocks requests until it sees a session or 30 seconds pass. Remove the route when that release is no
-        longer supported.
-        """
+        """Report whether this node has a session. The route is released, although no supported daemon calls it."""
         has_session = self._context.node_id in self._context.dispatcher.connected_node_ids
         return http.json_response(LegacyIdleStatus(has_session=has_session, can_suspend=False))
 

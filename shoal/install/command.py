@@ -13,7 +13,8 @@ from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, parse_volume_pool
 from shoal.install import firewall, steps
 from shoal.install.teardown import plan_teardown
-from shoal.settings import load_settings
+from shoal.live_upgrade import check_live_upgrade
+from shoal.settings import load_settings, read_configured_settings
 from worker.volumes.pool.layout import VolumePoolLayout
 
 _INSTALLED_MESSAGE = (
@@ -67,6 +68,7 @@ def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:
     if args.remove:
         teardown = plan_teardown(load_settings([])[0], delete_data=args.delete_data) if args.teardown else ()
         return [*steps.plan_uninstall(), *(() if args.no_firewall else firewall.plan_removal()), *teardown]
+    check_live_upgrade(read_configured_settings())
     return [*firewall.plan_initial_rules(opt_out=args.no_firewall), *steps.plan_install(args.volume_pool)]
 
 

@@ -23,7 +23,7 @@ from common.volume_pool import AUTO, OFF
 from shoal.install import docker_shim
 from shoal.install.runtime import RUNC, RUNC_SETTING, should_use_runc, store_runc_setting
 from shoal.install.volume_pool import XFS_TOOLS, VolumePoolPlan, plan_volume_pool
-from shoal.settings import find_config_file, find_configured_runtime, find_root_directory
+from shoal.settings import find_config_file, find_configured_runtime, read_configured_settings
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
@@ -116,7 +116,7 @@ def _plan_pool(choice: str) -> VolumePoolPlan | None:
     can_format = XFS_TOOLS.is_installed or bool(requirements.package_install_command([XFS_TOOLS]))
     if choice == OFF or (choice == AUTO and not (is_new_server and can_format)):
         return None
-    return plan_volume_pool(find_root_directory(), choice)
+    return plan_volume_pool(read_configured_settings().root, choice)
 
 
 def _create_default_pool(pool: VolumePoolPlan) -> None:

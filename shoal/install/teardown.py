@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
 from common.errors import ShoalError
 from common.host.firewall.config import WIREGUARD_INTERFACE
 from common.settings import DaemonSettings
 from shoal.directory_lock import ROOT_MODE, lock_directory
 from shoal.install.steps import SetupStep
+from shoal.processes import list_container_pids, list_helper_pids
 from worker.images.overlay import read_mount_table
 from worker.network.firewall.port_listeners import ListenerKeeper
 from worker.network.kernel import links, nft, rtnl
@@ -30,12 +30,6 @@ from worker.volumes.pool.mounting import mount_volume_pool
 
 _STOP_TIMEOUT = 30.0  # seconds after each signal
 _POLL_INTERVAL = 0.1  # seconds
-
-
-class _Process(NamedTuple):
-    pid: int
-    parent: int
-    argv: list[str]
 
 
 def plan_teardown(settings: DaemonSettings, *, delete_data: bool) -> Iterator[SetupStep]:
@@ -56,35 +50,10 @@ def plan_teardown(settings: DaemonSettings, *, delete_data: bool) -> Iterator[Se
 
 
 def _stop_processes(settings: DaemonSettings) -> None:
-    def list_containers() -> list[int]:
-        processes = [*_list_processes()]
-        monitors = {p.pid for p in processes if "--conmon-pidfile" in p.argv and _is_helper(p, settings.state)}
-        return [process.pid for process in processes if process.parent in monitors]
-
-    _terminate(list_containers)
-    _terminate(lambda: [process.pid for process in _list_processes() if _is_helper(process, settings.state)])
+    _terminate(partial(list_container_pids, settings.state))
+    _terminate(partial(list_helper_pids, settings.state))
     for listener in ListenerKeeper(settings.state / "network" / "port-listeners.pid").take_over():
         listener.close()
-
-
-def _list_processes() -> Iterator[_Process]:
-    """Yield all processes except zombies and kernel threads."""
-    for directory in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            parent = int((directory / "stat").read_bytes().rpartition(b")")[2].split()[1])
-            if command := os.fsdecode((directory / "cmdline").read_bytes()):
-                yield _Process(int(directory.name), parent, command.split("\0"))
-
-
-def _is_helper(process: _Process, state: Path) -> bool:
-    """Return whether this daemon started the process. A daemon in a container has the same paths, but another PID namespace."""
-    argv = process.argv
-    is_own_module = "-m" in argv and any(word == "relay" or word.startswith("worker.") for word in argv)
-    is_own_program = is_own_module or "--conmon-pidfile" in argv or Path(argv[0]).name == "haproxy"
-    if is_own_program and any(word.startswith(f"{state}/") for word in argv):
-        with suppress(OSError):
-            return Path(f"/proc/{process.pid}/ns/pid").samefile("/proc/self/ns/pid")
-    return False
 
 
 def _terminate(list_pids: Callable[[], list[int]]) -> None:

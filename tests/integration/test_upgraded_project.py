@@ -1,13 +1,16 @@
-"""A project that a version before 0.2.0 deployed from a remote client keeps its data and its tasks after an upgrade."""
+"""A project that a version before 0.2.0 deployed from a remote client keeps its data and its tasks after a stepwise upgrade."""
 
+import sys
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from examples.lab.host import Host
+from examples.lab.layout import LabError
 from tests.harness.images import busybox_archive
-from tests.harness.release import booted_lab, install_release
+from tests.harness.release import PREVIOUS_RELEASE, booted_lab, install_release
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
@@ -16,6 +19,13 @@ pytestmark = pytest.mark.slow
 RELEASE = "796f150c"  # has neither project volumes nor stored pins
 IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
 COMPOSE = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}, web: {{{IDLE}}}}}"
+
+
+def assert_upgrade_is_refused(host: Host, *arguments: str) -> None:
+    stamp = host.run("cat", "/var/lib/shoal/format.json")
+    with pytest.raises(LabError, match="one minor version at a time"):
+        host.run(sys.executable, "-m", "shoal", "daemon", *arguments)
+    assert host.run("cat", "/var/lib/shoal/format.json") == stamp
 
 
 def test_data_in_a_project_directory_survives_the_upgrade() -> None:
@@ -34,6 +44,16 @@ def test_data_in_a_project_directory_survives_the_upgrade() -> None:
         tasks = [project.running_task(service)["ID"] for service in ("db", "web")]
         assert "run `shoal cluster upgrade` first" in project.try_shoal("up", "-d").stderr
 
+        node = project.host_of("db")
+        assert_upgrade_is_refused(node, "setup")
+        node.stop()
+        assert_upgrade_is_refused(node)  # the containers are still running
+        for host in lab.hosts:
+            host.stop()
+            host.install(PREVIOUS_RELEASE)
+            host.start()
+        lab.cluster.until_ready()
+
         for host in lab.hosts:
             host.install_current()
             host.stop()
@@ -46,7 +66,6 @@ def test_data_in_a_project_directory_survives_the_upgrade() -> None:
             assert f"./postgres stays in {project.directory}/postgres" in checkout.try_shoal("up", "-d").stderr
             assert [project.running_task(service)["ID"] for service in ("db", "web")] == tasks
 
-        node = project.host_of("db")
         project.shoal("down", "--yes")
         crowd = ("--replicas", "3", "--constraint", f"node.hostname=={node.name}", "--no-resolve-image", "--detach")
         project.shoal("service", "create", *crowd, "--stop-signal", "SIGKILL", "busybox", "sleep", "9999")

@@ -7,7 +7,6 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from examples.lab.host import Host
-from examples.lab.layout import LabError
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, lab, service_containers, tasks_on
 from tests.harness.load import load
@@ -51,7 +50,7 @@ def test_upgrade_loses_no_packet_and_the_switch_no_request() -> None:
     with booted_lab(managers=1, workers=2) as hosts:
         manager, worker, translated = hosts.hosts
         translated.put_behind_nat("one-to-one")
-        start_cluster(hosts, hosts.hosts, release="796f150c")  # cannot switch encryption or filter VXLAN
+        start_cluster(hosts, hosts.hosts)
         manager.docker("network", "create", "-d", "overlay", "app")
         create_service(manager, "web", "--mode=global", "--network=app", "--publish=8080:80")
         for host in hosts.hosts:
@@ -64,9 +63,6 @@ def test_upgrade_loses_no_packet_and_the_switch_no_request() -> None:
                 host.install_current()
                 host.start()
                 hosts.cluster.until(lambda: manager.shoal("network", "doctor"), "all nodes are consistent", timeout=120)
-                if host is manager:
-                    with pytest.raises(LabError, match=r"older release \(worker2\)"):
-                        switch_encryption(hosts, "on")
             hosts.cluster.until(lambda: all(map(filters_vxlan, hosts.hosts)), "all nodes filter VXLAN")
         assert "encrypted" not in call_host_api(manager, "/networks/ingress")["Options"]
 

@@ -65,7 +65,7 @@ class SourceScan:
             source = file.read_text()
             location = str(file.relative_to(_REPOSITORY))
             if file.stem == "__main__" or '__name__ == "__main__"' in source:
-                entry_point = name.removesuffix(".__main__").replace("worker.compat.", "worker.")
+                entry_point = name.removesuffix(".__main__")
                 self.literals["entry point"].append(Literal(frozenset([entry_point]), location))
             if file.stem != "__main__":
                 self.modules.append(importlib.import_module(name))

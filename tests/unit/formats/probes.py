@@ -153,9 +153,10 @@ def _list_child_response_keys() -> Iterator[str]:
         (response,) = _run_child("worker.images.child", job | {"max_bytes": 1 << 20}, archive.getvalue())
         yield from (f"layer: {key}" for key in response["ok"])
 
-        job = {"do": "survey", "folder": f"{directory}/diff", "room": directory, "key": "00" * 16}
-        job |= {"known": None, "others": [], "timeless": False, "awaited": False}
-        order = json.dumps({"new": f"{directory}/list", "urgent": False}).encode()
+        job = {"do": "scan", "folder": f"{directory}/diff", "room": directory, "index": f"{directory}/index"}
+        job |= {"snapshot": "new", "bases": {}, "manifests": {}, "absent": [], "shadows": None}
+        job |= {"reshares": False, "timeless": False, "awaited": False}
+        order = json.dumps({"urgent": False}).encode()
         for response in _run_child("worker.storage.replication.child", job, order):
             yield from (f"survey: {key}" for key in response.get("seen", ()))
 

@@ -31,12 +31,10 @@ from worker.storage.replication.job_types import (
     AdoptIndexJob,
     ApplyPassesJob,
     ApplySegmentJob,
-    LegacyScanJob,
     ListReplicaJob,
     ReplicationJob,
     ScanJob,
 )
-from worker.storage.replication.legacy_scan import export_manifest
 from worker.storage.replication.manifest import write_file_manifest
 from worker.storage.replication.replica_manifest import iter_replica_entries
 from worker.storage.replication.scan_plan import FilesystemChanges
@@ -81,18 +79,7 @@ def _choose_niceness(job: ScanJob) -> int:
     return _BACKGROUND_NICENESS
 
 
-def _scan_for_earlier_release(job: LegacyScanJob, resources: ExitStack) -> None:
-    """Scan `folder` for the replicas with the manifests `others`. See legacy_scan.py."""
-    root_fd = _open_directory(job["folder"], resources)
-    index = resources.enter_context(open_volume_index(Path(job["room"], "index"), bytes.fromhex(job["key"])))
-    session = VolumeScanSession(root_fd, index, _create_segment_writer(job), None, "new", flushes=not job["timeless"])
-    manifests = {path: path for path in job["others"]}
-    session.set_replicas(manifests, manifests, ())
-    while line := sys.stdin.readline().strip():
-        _run_pass(session, json.loads(line), _BACKGROUND_NICENESS)
-
-
-def _create_segment_writer(job: ScanJob | LegacyScanJob) -> ReplicationSegmentWriter:
+def _create_segment_writer(job: ScanJob) -> ReplicationSegmentWriter:
     directory = Path(job["room"], "parts")
     directory.mkdir()
     return ReplicationSegmentWriter(directory, lambda number: _respond({"part": number}))
@@ -112,8 +99,6 @@ def _run_pass(session: VolumeScanSession, command: dict[str, Any], niceness: int
     session.segments.backpressure = not is_frozen
     changes = FilesystemChanges(*command["changes"]) if command.get("changes") else None
     result = session.run_pass(changes, release_volume, is_frozen=is_frozen)
-    if "new" in command:  # from an earlier release
-        export_manifest(session.index, Path(command["new"]))
     _respond({"seen": result._asdict() | {"parts": session.segments.segment_count}})
     _respond({"ok": None, "cpu": time.process_time() - cpu_before, "settled": session.settled_before})
 
@@ -157,7 +142,6 @@ def _adopt_index(job: AdoptIndexJob, resources: ExitStack) -> None:
 
 _JOBS: dict[str, Callable[[Any, ExitStack], None]] = {
     "scan": _scan_volume,
-    "survey": _scan_for_earlier_release,
     "list": _list_replica,
     "apply": _apply_passes,
     "adopt": _adopt_index,

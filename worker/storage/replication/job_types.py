@@ -23,17 +23,6 @@ class ScanJob(TypedDict):
     backlog_only: NotRequired[bool]
 
 
-class LegacyScanJob(TypedDict):
-    """The scan that a daemon of an earlier release requests."""
-
-    do: Literal["survey"]
-    folder: str
-    room: str
-    key: str
-    others: list[str]
-    timeless: bool
-
-
 class ListReplicaJob(TypedDict):
     do: Literal["list"]
     folder: str
@@ -64,4 +53,4 @@ class AdoptIndexJob(TypedDict):
 
 
 ReplicaJob = AdoptIndexJob | ListReplicaJob | ApplyPassesJob | ApplySegmentJob
-ReplicationJob = ScanJob | LegacyScanJob | ReplicaJob
+ReplicationJob = ScanJob | ReplicaJob
