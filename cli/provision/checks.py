@@ -19,10 +19,12 @@ _RHEL_IDS = ("rhel", "almalinux", "centos", "ol", "rocky")
 _MIN_RHEL_VERSION = (9,)
 _SUPPORTED_SYSTEMS = "Debian 12, Ubuntu 24.04, RHEL 9 or newer"
 _DNF_PYTHON_PACKAGE = "python3.12"  # for RHEL 9, whose python3 is 3.9
+PYTHON_ARCHIVE = "ppa:deadsnakes/ppa"  # for Ubuntu 22.04, whose python3 is 3.10
+_ARCHIVE_PYTHON_PACKAGE = "python3.12-venv"
 _UBUNTU_22_PYTHON_COMMANDS = (
     "apt-get install --yes software-properties-common",
-    "add-apt-repository --yes ppa:deadsnakes/ppa",
-    "apt-get install --yes python3.12-venv",
+    f"add-apt-repository --yes {PYTHON_ARCHIVE}",
+    f"apt-get install --yes {_ARCHIVE_PYTHON_PACKAGE}",
 )
 # `altinstall` leaves the system's python3 in place.
 _BUILD_PYTHON_COMMANDS = (
@@ -37,7 +39,7 @@ _OPTIONAL_PORTS = {
 }
 
 
-def check_system(facts: HostFacts) -> Iterator[Finding]:
+def check_system(facts: HostFacts, *, can_add_archive: bool = False) -> Iterator[Finding]:
     """Check that Shoal can be installed on the host."""
     if facts.kernel != "Linux":
         yield Finding(facts.name, f"runs {facts.kernel}, but nodes require Linux")
@@ -54,7 +56,18 @@ def check_system(facts: HostFacts) -> Iterator[Finding]:
     if facts.free_bytes < _MIN_FREE_BYTES:
         free, needed = facts.free_bytes // 10**6, _MIN_FREE_BYTES // 10**6
         yield Finding(facts.name, f"/opt has {free} MB free, but the installation needs {needed} MB: free some space")
-    yield from _check_python(facts)
+    if can_add_archive and needs_python_archive(facts):
+        text = (
+            f"{facts.os_name} lacks Python 3.11 or newer, so this adds the third-party archive {PYTHON_ARCHIVE} and "
+            f"installs {_ARCHIVE_PYTHON_PACKAGE} next to the system's Python"
+        )
+        yield Finding(facts.name, text, WARNING)
+    else:
+        yield from _check_python(facts)
+
+
+def needs_python_archive(facts: HostFacts) -> bool:
+    return facts.os_id == "ubuntu" and facts.os_version == "22.04" and not facts.python and not facts.is_in_cluster
 
 
 def _check_distribution(facts: HostFacts) -> Iterator[Finding]:
@@ -86,7 +99,7 @@ def _suggest_newer_python(facts: HostFacts) -> str:
         commands = _UBUNTU_22_PYTHON_COMMANDS
     else:  # 20.04 also lacks conmon
         return "run `do-release-upgrade` on the host until it has Ubuntu 24.04, then repeat this command"
-    steps = "; then ".join(f"`{command}`" for command in commands)
+    steps = "; then ".join(f"`{command}`" for command in ("apt-get update", *commands))
     return f"use {_SUPPORTED_SYSTEMS}, or {source}. As root on the host, run {steps}; then repeat this command"
 
 
@@ -103,6 +116,8 @@ def python_packages(facts: HostFacts) -> list[str]:
     """Return the distribution packages that the host needs before it can create a virtual environment for Shoal."""
     if facts.has_venv:
         return []
+    if needs_python_archive(facts):
+        return [_ARCHIVE_PYTHON_PACKAGE, "ca-certificates"]
     name = facts.python.rpartition("/")[2]
     if facts.package_manager == "apt-get":
         return [f"{name or 'python3'}-venv", "ca-certificates"]

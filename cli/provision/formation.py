@@ -104,7 +104,7 @@ class ClusterFormation:
     def _install(self, plan: HostPlan, report: Report) -> None:
         host = self._hosts[plan.facts.name]
         if Step.INSTALL_PYTHON in plan.steps:
-            install.install_python(host, plan.facts, report)
+            install.install_python_on_new_host(host, plan.facts, report)
         if Step.STAGE in plan.steps:
             install.stage_release(host, self._bundle, report)
         if Step.ACTIVATE in plan.steps:

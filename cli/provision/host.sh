@@ -153,15 +153,33 @@ install_packages() {
     prepare_apt
     report "installing $*"
     if has apt-get; then
-        apt-get update || true # one stale source fails the update, although the others may have the packages
-        apt-get install --yes --no-install-recommends "$@"
+        run_apt update || true # one stale source fails the update, although the others may have the packages
+        run_apt install --yes --no-install-recommends "$@"
     else
         dnf install --assumeyes "$@"
     fi
 }
 
-# Waits for the automatic updates of a new server, for which `apt-get update` would not wait. Then finishes any package installation
-# that a power failure interrupted.
+add_apt_archive() {
+    install_packages ca-certificates gpg-agent software-properties-common
+    report "adding $1"
+    add-apt-repository --yes --no-update "$1"
+}
+
+# Retries while another process has one of apt's locks. apt's own timeout covers neither the package lists nor the downloads.
+run_apt() {
+    retries=300
+    until output=$(apt-get "$@" 2>&1); do
+        case $output in *"Could not get lock"*) retries=$((retries - 1)) ;; *) retries=0 ;; esac
+        [ "$retries" != 0 ] || break
+        report "waiting for another apt process to finish"
+        sleep 2
+    done
+    printf '%s\n' "$output"
+    [ "$retries" != 0 ]
+}
+
+# Waits for the automatic updates of a new server. Then finishes any package installation that a power failure interrupted.
 prepare_apt() {
     for _ in $(seq 300); do
         lslocks --notruncate --output PATH | grep -qE '^/var/(lib/apt|lib/dpkg|cache/apt)/' || break

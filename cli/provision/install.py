@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from cli.api.errors import CliError
 from cli.provision.bundle import ReleaseBundle
-from cli.provision.checks import python_packages
+from cli.provision.checks import PYTHON_ARCHIVE, needs_python_archive, python_packages
 from cli.provision.facts import HostFacts
 from cli.provision.progress import Report, wait_until
 from cli.provision.remote import RemoteCommandError, RemoteHost, refresh_login_groups
@@ -18,6 +18,13 @@ _PIP_RESOLUTION_ERROR = "No matching distribution"
 def install_python(host: RemoteHost, facts: HostFacts, report: Report) -> None:
     if packages := python_packages(facts):
         host.run_step("install_packages", *packages, report=report)
+
+
+def install_python_on_new_host(host: RemoteHost, facts: HostFacts, report: Report) -> None:
+    """Install Python, and first add a third-party archive if the host needs it. The user must have agreed to that."""
+    if needs_python_archive(facts):
+        host.run_step("add_apt_archive", PYTHON_ARCHIVE, report=report)
+    install_python(host, facts, report)
 
 
 def stage_release(host: RemoteHost, bundle: ReleaseBundle, report: Report) -> None:

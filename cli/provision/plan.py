@@ -8,7 +8,7 @@ from enum import Enum, auto
 
 from cli.api.errors import CliError
 from cli.provision.bundle import release_version
-from cli.provision.checks import python_packages
+from cli.provision.checks import needs_python_archive, python_packages
 from cli.provision.encryption import WIREGUARD_PORT
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import WARNING, Finding
@@ -175,6 +175,8 @@ def plan_steps(
 
 def describe_steps(plan: HostPlan) -> str:
     steps, actions = plan.steps, []
+    if needs_python_archive(plan.facts):
+        actions.append("add Python")
     if Step.ACTIVATE in steps:
         is_replacement = plan.facts.shoald and Step.STAGE in steps
         actions.append("replace Shoal" if is_replacement else "install" if Step.STAGE in steps else "start Shoal")

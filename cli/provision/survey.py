@@ -125,7 +125,7 @@ def survey_hosts(
 def _check_systems(all_facts: Sequence[HostFacts]) -> Iterator[Finding]:
     for facts in all_facts:
         if not facts.is_in_cluster:
-            yield from checks.check_system(facts)
+            yield from checks.check_system(facts, can_add_archive=True)
     yield from checks.check_duplicates(all_facts)
 
 

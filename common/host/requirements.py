@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import fcntl
 import os
+import platform
 import shutil
 import signal
 import sys
@@ -28,7 +29,7 @@ class HostRequirement(NamedTuple):
     dnf: str
     essential: bool = False
     other_paths: tuple[str, ...] = ()
-    rhel_repository: str = "EPEL"
+    rhel_repository: str = ""
 
     def find_executable(self) -> str | None:
         return next(filter(None, map(shutil.which, (self.name, *self.other_paths))), None)
@@ -63,10 +64,11 @@ REQUIREMENTS = (
     CATATONIT,
     HostRequirement("haproxy", "HTTP and HTTPS routing to services", "haproxy", "haproxy"),
     HostRequirement("git", "builds and deployments from git repositories", "git", "git-core"),
-    HostRequirement("restic", "volume backups", "restic", "restic"),
+    HostRequirement("restic", "volume backups", "restic", "restic", rhel_repository="EPEL"),
 )
 # Python omits these if it was compiled against an old C library, as portable builds are.
 _PYTHON_FEATURES = ((os, "memfd_create"), (os, "pidfd_open"), (signal, "pidfd_send_signal"), (fcntl, "F_ADD_SEALS"))
+_DISTRIBUTIONS_WITH_EPEL_PACKAGE = ("almalinux", "centos", "rocky")
 _PACKAGE_MANAGERS: dict[str, tuple[Sequence[str], Callable[[HostRequirement], str]]] = {
     "apt-get": (("apt-get", "install", "--yes", "--no-install-recommends"), lambda need: need.apt),
     "dnf": (("dnf", "install", "--assumeyes"), lambda need: need.dnf),
@@ -92,12 +94,39 @@ def package_install_command(requirements: Iterable[HostRequirement]) -> list[str
     return []
 
 
+def describe_installation(missing: Sequence[HostRequirement]) -> str:
+    """Return the steps that install the requirements on this host."""
+    command = package_install_command(missing)
+    if not command:
+        return f"install {', '.join(item.name for item in missing)} with this host's package manager"
+
+    if command[0] == "apt-get":
+        steps = ["run `apt-get update`"]  # a new server has no package lists
+    else:
+        steps = [_describe_enabling_repository(item.rhel_repository) for item in missing if item.rhel_repository]
+    steps.append(f"run `{' '.join(command)}`")
+    return ", then ".join(filter(None, steps))
+
+
+def _describe_enabling_repository(repository: str) -> str:
+    """Return the step that enables one of RHEL's additional repositories, or "" on other distributions."""
+    try:
+        distribution = platform.freedesktop_os_release()["ID"]
+    except OSError:
+        return ""
+    if repository == "EPEL" and distribution in _DISTRIBUTIONS_WITH_EPEL_PACKAGE:
+        return "run `dnf install --assumeyes epel-release`"
+    if distribution in ("rhel", "ol", *_DISTRIBUTIONS_WITH_EPEL_PACKAGE):
+        return f"enable the {repository} repository"
+    return ""
+
+
 def check_python_build() -> None:
     """Raise InvalidArgument if this Python interpreter lacks system calls that the daemon needs."""
     if missing := [f"{module.__name__}.{name}" for module, name in _PYTHON_FEATURES if not hasattr(module, name)]:
         raise InvalidArgument(
             f"{sys.executable} is a Python build without {', '.join(missing)}: "
-            "reinstall Shoal with your distribution's Python, for example with `pipx install --python /usr/bin/python3`"
+            "reinstall Shoal with your distribution's Python 3.11 or newer, as docs/guides/install.md describes"
         )
 
 
@@ -112,8 +141,5 @@ def check_host_requirements(settings: DaemonSettings) -> None:
             )
     missing = [req for req in missing_requirements(settings) if req.essential]
     if missing:
-        command = " ".join(package_install_command(missing))
         names = ", ".join(req.name for req in missing)
-        raise InvalidArgument(
-            f"missing required dependencies {names}: " + (f"run `{command}`" if command else "install them")
-        )
+        raise InvalidArgument(f"missing required dependencies {names}: {describe_installation(missing)}")

@@ -140,7 +140,7 @@ def _warn_about_skipped_packages() -> None:
     for requirement in steps.list_missing_requirements():
         _print_line(
             f"Warning: {requirement.name} ({requirement.purpose}) is not available in this host's package repositories. "
-            f"Enable one that has it, such as {requirement.rhel_repository} on RHEL, and run the setup again."
+            f"Enable one that has it, such as {requirement.rhel_repository or 'EPEL'} on RHEL, and run the setup again."
         )
 
 

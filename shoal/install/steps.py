@@ -11,6 +11,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -33,6 +34,8 @@ _NEEDRESTART_RULE = """\
 $nrconf{override_rc}{qr(^shoald\\.service$)} = 0;
 """
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
+APT_LOCK_RETRY_DELAY = 10.0  # seconds
+_APT_LOCK_ATTEMPTS = 60
 # progress lines of apt-get and dnf
 _PACKAGE_PROGRESS = re.compile(r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:?) +(?P<name>\S*[^\s:])(?: |$)")
 
@@ -204,21 +207,37 @@ def _update_package_lists() -> None:
 
 
 def _package_manager_step(*command: str) -> SetupStep:
-    """Return a package manager step that prints one line per package, or the full output on failure."""
+    return SetupStep(" ".join(command), partial(_run_package_manager, command))
 
-    def run_step() -> None:
-        output = []
-        with _spawn(command, show_output=False) as process:
-            for line in process.stdout or ():
-                output.append(line)
-                if package := _PACKAGE_PROGRESS.match(line):
-                    sys.stdout.write(f"  {package['name']}\n")
-                    sys.stdout.flush()
-        if process.returncode:
-            sys.stderr.writelines(output)
-        _check_exit_code(command, process.returncode)
 
-    return SetupStep(" ".join(command), run_step)
+def _run_package_manager(command: Sequence[str]) -> None:
+    """Run the command, and print its full output if it fails.
+
+    It is retried while apt is locked, because apt's own timeout covers neither the package lists nor the downloads.
+    """
+    for _ in range(_APT_LOCK_ATTEMPTS):
+        code, output = _run_with_package_progress(command)
+        if not code or "Could not get lock" not in output:
+            break
+        sys.stdout.write("  waiting for another apt process to finish\n")
+        sys.stdout.flush()
+        time.sleep(APT_LOCK_RETRY_DELAY)
+
+    if code:
+        sys.stderr.write(output)
+    _check_exit_code(command, code)
+
+
+def _run_with_package_progress(command: Sequence[str]) -> tuple[int, str]:
+    """Print one line per package, and return the exit code and the output."""
+    output = []
+    with _spawn(command, show_output=False) as process:
+        for line in process.stdout or ():
+            output.append(line)
+            if package := _PACKAGE_PROGRESS.match(line):
+                sys.stdout.write(f"  {package['name']}\n")
+                sys.stdout.flush()
+    return process.returncode, "".join(output)
 
 
 def _spawn(command: Sequence[str], *, show_output: bool = True) -> subprocess.Popen[str]:

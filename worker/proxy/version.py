@@ -32,7 +32,7 @@ _versions: dict[tuple[str, int], HAProxyVersion] = {}  # by executable and its c
 async def check_haproxy_version() -> HAProxyVersion:
     """Return the version of the HAProxy on the PATH. Raises Unavailable if there is none, or if it is too old."""
     if (path := shutil.which(PROGRAM)) is None:
-        raise Unavailable(f"{PROGRAM} is not installed: run `shoald setup` to install it")
+        raise Unavailable(f"{PROGRAM} is not installed: run `shoald setup --yes` to install it")
     changed_at = os.stat(path).st_ctime_ns
     if (path, changed_at) not in _versions:
         _versions[path, changed_at] = await asyncio.to_thread(_query_version, path)

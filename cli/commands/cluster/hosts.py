@@ -19,13 +19,14 @@ from cli.flags.usage import as_usage_error
 from cli.provision import saved_context
 from cli.provision.addresses import parse_address_selectors
 from cli.provision.bundle import ReleaseBundle, build_bundle
+from cli.provision.checks import PYTHON_ARCHIVE, needs_python_archive
 from cli.provision.facts import parse_daemon_info
-from cli.provision.findings import WARNING, raise_errors
+from cli.provision.findings import NOTHING_CHANGED, WARNING, raise_errors
 from cli.provision.firewall import describe_firewall_plans
 from cli.provision.firewall_phase import configure_firewalls
 from cli.provision.formation import ClusterFormation
 from cli.provision.growth import choose_workers_to_promote, include_workers
-from cli.provision.install import install_python
+from cli.provision.install import install_python_on_new_host
 from cli.provision.nodes import list_nodes
 from cli.provision.plan import describe_steps, describe_two_servers
 from cli.provision.progress import RESUME_HINT, HostProgress
@@ -35,6 +36,7 @@ from cli.provision.repair_plan import RepairRequest
 from cli.provision.survey import HostInspection, JoinRequest, Survey, inspect_hosts, survey_hosts
 from cli.provision.volume_pool import describe_volume_pools, find_missing_pools
 from cli.session import CliSession
+from cli.show.prompt import is_interactive
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
@@ -227,11 +229,14 @@ def _prepare(request: JoinRequest, inspection: HostInspection, *, dry_run: bool,
     _show_plan(survey)
     if dry_run:
         raise SilentExit(0)
+    _require_consent_to_archive(survey, yes=yes)
     if survey.firewalls or survey.address_change or any(plan.steps or plan.former_node for plan in survey.plans):
         confirm_plan(yes=yes)
     if without_python := {plan.facts.name: plan.facts for plan in survey.plans if not plan.facts.probe_python}:
         with HostProgress(without_python) as progress:
-            progress.run_on_each(without_python, lambda f, report: install_python(survey.hosts[f.name], f, report))
+            progress.run_on_each(
+                without_python, lambda f, report: install_python_on_new_host(survey.hosts[f.name], f, report)
+            )
         survey = survey_hosts(request, outcome="Only Python was installed.")
         _show_plan(survey)
         if survey.firewalls.keys() & without_python.keys():
@@ -243,6 +248,12 @@ def _prepare(request: JoinRequest, inspection: HostInspection, *, dry_run: bool,
         if checked.address_change and checked.address_change != survey.address_change:
             confirm_plan(yes=yes)
     return checked
+
+
+def _require_consent_to_archive(survey: Survey, *, yes: bool) -> None:
+    """Raise CliError if a script, which skips the confirmation, would make a host trust a third party."""
+    if not yes and not is_interactive() and any(needs_python_archive(plan.facts) for plan in survey.plans):
+        raise CliError(f"adding {PYTHON_ARCHIVE} needs confirmation: pass --yes. {NOTHING_CHANGED}")
 
 
 def _show_plan(survey: Survey) -> None:

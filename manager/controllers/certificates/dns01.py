@@ -6,10 +6,14 @@ Everything here blocks, so call it in a thread.
 from __future__ import annotations
 
 import base64
+import re
+import shlex
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from importlib.util import find_spec
 from ipaddress import ip_address
 
 from common.aio.daemon_thread import run_in_daemon_thread
@@ -46,8 +50,17 @@ def validate_dns_provider(dns: str) -> None:
     if not is_installed[dns]:
         raise InvalidArgument(
             f"DNS provider {dns} needs additional Python packages: run "
-            f"`PIPX_HOME=/opt/pipx pipx inject --force shoal 'dns-lexicon[{dns}]'` on every manager"
+            f"`{_provider_install_command(dns)}` as root on every manager, and again after each upgrade"
         )
+
+
+def _provider_install_command(provider: str) -> str:
+    # The link that `cluster create` maintains stays valid after an upgrade.
+    python = re.sub(r"^/opt/shoal/releases/[^/]+", "/opt/shoal/current", sys.executable)
+    package = f"dns-lexicon[{provider}]"
+    if find_spec("pip"):
+        return shlex.join([python, "-m", "pip", "install", package])
+    return shlex.join(["uv", "pip", "install", "--python", python, package])  # uv's environments have no pip
 
 
 def validate_dns_settings(dns: str, settings: Mapping[str, str]) -> None:

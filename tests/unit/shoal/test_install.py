@@ -125,6 +125,45 @@ def test_runc_is_selected_unless_a_recent_crun_is_available(
     assert settings["labels"] == {"zone": "a"}
 
 
+@pytest.mark.parametrize("action", ["update", "install"])
+def test_installation_waits_for_the_apt_lock(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, action: str
+) -> None:
+    monkeypatch.setattr(steps, "APT_LOCK_RETRY_DELAY", 0)
+    released = machine.root / "released"
+    fail_once = (
+        f'[ "$1" != {action} ] || [ -e {released} ] || {{ : >{released}; echo "E: Could not get lock" >&2; exit 100; }}'
+    )
+    machine.add_commands("conmon", "crun", "sleep", "add-apt-repository")
+    machine.add_commands("apt-get", script=fail_once)
+    assert command.main(["--yes"]) == 0
+    assert sum(call.startswith(f"apt-get {action}") for call in machine.calls) == 2
+
+    released.unlink()
+    host_script = (PACKAGES.parents[1] / "cli/provision/host.sh").read_text()
+    call = f"PATH={machine.bin_dir}; prepare_apt() {{ :; }}; set -e; add_apt_archive ppa:example"
+    subprocess.run(["/bin/sh"], input=f"{host_script}\n{call}\n", text=True, check=True)
+    assert sum(call.startswith(f"apt-get {action}") for call in machine.calls) == 4
+    assert machine.calls[-1] == "add-apt-repository --yes --no-update ppa:example"
+
+
+@pytest.mark.parametrize(
+    ("distribution", "first_step"),
+    [
+        ("rocky", "run `dnf install --assumeyes epel-release`, then "),
+        ("rhel", "enable the EPEL repository, then "),
+        ("fedora", ""),
+    ],
+)
+def test_remedy_enables_the_repository_of_restic(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, distribution: str, first_step: str
+) -> None:
+    machine.add_commands("dnf")
+    monkeypatch.setattr("platform.freedesktop_os_release", lambda: {"ID": distribution})
+    restic = [item for item in requirements.REQUIREMENTS if item.name == "restic"]
+    assert requirements.describe_installation(restic) == f"{first_step}run `dnf install --assumeyes restic`"
+
+
 def test_stale_apt_source_does_not_stop_the_installation(machine: FakeMachine) -> None:
     machine.add_commands("conmon", "crun")
     machine.add_commands("apt-get", script='[ "$1" != update ] || exit 100')
@@ -301,7 +340,7 @@ def test_daemon_reports_all_missing_dependencies_together(
     with pytest.raises(InvalidArgument) as caught:
         requirements.check_host_requirements(DaemonSettings())
     assert caught.value.message == (
-        "missing required dependencies conmon, crun, libnone.so.9: run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
+        "missing required dependencies conmon, crun, libnone.so.9: run `apt-get update`, then run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
     )
     with pytest.raises(InvalidArgument, match="missing required dependencies conmon, libnone"):
         requirements.check_host_requirements(DaemonSettings(runtime="ps"))

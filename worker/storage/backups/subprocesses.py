@@ -24,10 +24,8 @@ def require_backup_tools(*names: str) -> None:
     """Raise Unavailable, with installation instructions, if any of these tools is missing."""
     if absent := [tool for tool in requirements.REQUIREMENTS if tool.name in names and shutil.which(tool.name) is None]:
         missing = " and ".join(tool.name for tool in absent)
-        command = " ".join(requirements.package_install_command(absent))
         raise Unavailable(
-            f"volume backups require {missing} on this node: "
-            + (f"run `{command}`" if command else "install the missing packages")
+            f"volume backups require {missing} on this node: {requirements.describe_installation(absent)}"
         )
 
 

@@ -126,6 +126,16 @@ def test_host_without_python_is_checked_again_after_getting_it(world: FakeWorld,
     assert (code, world.changes[0], output.count("HOSTNAME")) == (0, "node2 install_packages", 2)
 
 
+def test_ubuntu_22_04_gets_python_only_with_consent(world: FakeWorld, cluster: Cluster) -> None:
+    set_facts(world, NODE1, os_id="ubuntu", os_version="22.04", python="", default_python_version="3.10.12")
+    code, output = cluster("create", NODE1)
+    assert (code, world.changes) == (1, [])
+    assert "third-party archive ppa:deadsnakes/ppa" in output
+
+    code, output = cluster("create", "--yes", NODE1)
+    assert (code, world.changes[:2]) == (0, ["node1 add_apt_archive", "node1 install_packages"]), output
+
+
 def test_create_does_not_extend_a_cluster_with_other_nodes(world: FakeWorld, cluster: Cluster) -> None:
     cluster("create", NODE1, NODE2)
     world.changes.clear()

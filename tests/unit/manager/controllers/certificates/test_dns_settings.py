@@ -1,5 +1,7 @@
 """DNS provider settings are parsed like a shell's variables, and validated when they are submitted."""
 
+import re
+import sys
 import threading
 from pathlib import Path
 from unittest.mock import Mock
@@ -30,7 +32,7 @@ def test_unusable_setting_is_rejected(name: str, value: str) -> None:
 
 def test_provider_with_missing_packages_is_rejected_with_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("lexicon._private.discovery.find_providers", lambda: {"route53": False})
-    with pytest.raises(InvalidArgument, match=r"pipx inject .*dns-lexicon\[route53\]"):
+    with pytest.raises(InvalidArgument, match=rf"{re.escape(sys.executable)} .*dns-lexicon\[route53\]"):
         validate_dns_provider("route53")
 
 
