@@ -47,6 +47,17 @@ jobs:
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: make ${{ matrix.target }}
 
+  # Uses the runner's own systemd, kernel and packages, and the official images.
+  install:
+    name: install and deploy the tutorial
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: sudo packaging/check-installation .
+
   # The build runs third-party code, so it has no permission to write.
   wheel:
     if: github.ref_type == 'tag'
@@ -67,7 +78,7 @@ jobs:
           path: dist/*.whl
 
   release:
-    needs: [test, wheel]
+    needs: [test, install, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     permissions:
