@@ -77,7 +77,7 @@ def parse_node(node: dict[str, Any]) -> ClusterNode:
         role=node["Spec"]["Role"],
         availability=node["Spec"].get("Availability", "active"),
         is_ready=node["Status"]["State"] == "ready",
-        version=(description.get("Engine") or {}).get("EngineVersion", "").rpartition("+shoal.")[2],
+        version=parse_shoal_version((description.get("Engine") or {}).get("EngineVersion", "")),
         ssh_address=(node["Spec"].get("Labels") or {}).get(SSH_ADDRESS_LABEL, ""),
         peer_address=description.get("Peers", ""),
         manager_address=manager.get("Addr", ""),
@@ -100,3 +100,9 @@ def update_node(client: DaemonClient, node_id: str, *, labels: Mapping[str, str]
                 raise
         else:
             return
+
+
+def parse_shoal_version(engine_version: str) -> str:
+    if engine_version and "+shoal." not in engine_version:
+        return "0.1.0"  # it reported only the version of Docker Engine
+    return engine_version.rpartition("+shoal.")[2]

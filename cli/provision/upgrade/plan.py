@@ -10,7 +10,6 @@ from cli.provision.facts import HostFacts
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterNode
 from cli.provision.versions import check_adjacent, check_downgrade
-from common.version import describe_unsupported_release
 
 _MIN_REDUNDANT_MANAGERS = 3  # fewer cannot keep a quorum while one restarts
 
@@ -103,8 +102,6 @@ def _check_versions(
 ) -> Iterator[Finding]:
     installed = {upgrade.node.id: upgrade.installed_release for upgrade in pending}
     for node in nodes:
-        if node.is_ready and not node.version:  # the first release did not report its version
-            yield Finding(node.hostname, describe_unsupported_release("this node"))
         yield from check_adjacent(node.hostname, node.version, release)
         if node.id in installed:
             yield from check_downgrade(node.hostname, installed[node.id], release, is_allowed=allow_downgrade)

@@ -340,7 +340,8 @@ def test_daemon_reports_all_missing_dependencies_together(
     with pytest.raises(InvalidArgument) as caught:
         requirements.check_host_requirements(DaemonSettings())
     assert caught.value.message == (
-        "missing required dependencies conmon, crun, libnone.so.9: run `apt-get update`, then run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
+        "missing required dependencies conmon, crun, libnone.so.9: run `apt-get update`, then "
+        "run `apt-get install --yes --no-install-recommends conmon crun libnone9`"
     )
     with pytest.raises(InvalidArgument, match="missing required dependencies conmon, libnone"):
         requirements.check_host_requirements(DaemonSettings(runtime="ps"))

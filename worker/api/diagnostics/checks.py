@@ -123,7 +123,10 @@ def check_programs(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     for requirement in requirements.missing_requirements(context.settings):
         text = f"{requirement.name} is not installed ({requirement.purpose})"
         level = ERROR if requirement.essential else WARNING
-        yield DoctorFinding(level=level, topic="programs", text=text, next="install it with `shoald setup --yes`")
+        remedy = "install it with `shoald setup --yes`"
+        if requirement.rhel_repository:  # the setup enables no repository
+            remedy = requirements.describe_installation([requirement])
+        yield DoctorFinding(level=level, topic="programs", text=text, next=remedy)
 
 
 def check_cgroups(_: NodeCheckContext) -> Iterator[DoctorFinding]:

@@ -13,7 +13,7 @@ from cli.api.errors import CliError, ConnectError
 from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import DaemonFacts, HostFacts
 from cli.provision.findings import ERROR
-from cli.provision.nodes import ClusterNode
+from cli.provision.nodes import ClusterNode, parse_shoal_version
 from cli.provision.progress import HostProgress
 from cli.provision.upgrade import lease, rollout
 from cli.provision.upgrade.cluster import UpgradingCluster
@@ -78,7 +78,7 @@ def test_manager_restarts_only_if_the_others_keep_the_quorum(
         ([installed_host(1, free_bytes=0)], cluster_nodes(3), "free some space"),
         ([installed_host(1)], cluster_nodes(1, version="0.10.0"), "newer than this client"),
         ([installed_host(1)], cluster_nodes(1, version="0.1.0"), "client of version 0.2 first"),
-        ([installed_host(1)], cluster_nodes(1, version=""), "upgrade it to 0.2.0 first"),
+        ([installed_host(1)], cluster_nodes(1, version=parse_shoal_version("29.7.0")), "client of version 0.2 first"),
     ],
 )
 def test_problems_are_found_before_anything_changes(
