@@ -75,11 +75,3 @@ def _parse_row(line: str) -> KindPermissions:
 
 
 KIND_PERMISSIONS = tuple(_parse_row(line) for line in _TABLE.splitlines() if line)
-
-
-def permissions_for_path(path: str) -> KindPermissions | None:
-    """Return the permissions for a path in common/auth/route_policy.py, or None if the table does not cover it."""
-    matches = [
-        (len(prefix), kind) for kind in KIND_PERMISSIONS for prefix in kind.paths if f"{path}/".startswith(f"{prefix}/")
-    ]
-    return max(matches, default=(0, None), key=lambda match: match[0])[1]

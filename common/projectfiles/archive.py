@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterator
 
 from common.errors import InvalidArgument
-from common.fs.file_tree import LocalTree, TreeEntry, stream_tar
+from common.fs.file_tree import LocalTree, TreeEntry
 from common.projectfiles.listing import DIRECTORY, SYMLINK, FileEntry, Listing, relative_name
 from common.projectfiles.manifest import MANIFEST_NAME, TRACKING_NAME, FilesManifest
 
@@ -29,12 +28,6 @@ def add_listing(tree: LocalTree, source: str, listing: Listing, *, has_owners: b
         path = os.path.normpath(os.path.join(root, relative_name(name)))
         tree_entry = _to_tree_entry(name, entry, path)
         tree.add(_with_owner(tree_entry, path) if has_owners else tree_entry, path)
-
-
-def stream_archive(source: str, listing: Listing, manifest: FilesManifest) -> Iterator[bytes]:
-    """Yield the tar archive of a listing of `source`. Blocking. Raises InvalidArgument if a file differs from its entry."""
-    tree = listing_to_tree(source, listing, manifest)
-    yield from stream_tar(tree.entries, tree.read)
 
 
 def _with_owner(entry: TreeEntry, path: str) -> TreeEntry:

@@ -14,7 +14,7 @@ from common.identity.manager_start import ManagerStartParams
 from common.settings import DaemonSettings
 from manager.api.server import create_peer_app
 from manager.api.tickets import AuthTicketsApi
-from manager.auth.ca.authorizer import allowed_callers_for_path
+from manager.auth.ca.authorizer import NODE_PATHS, PUBLIC_PATHS
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.daemon import tls_port_routes
 from manager.dispatcher.remote.managers import NoRemoteManagers
@@ -89,3 +89,10 @@ async def _update_docs() -> None:
 
 if __name__ == "__main__":
     asyncio.run(_update_docs())
+
+
+def allowed_callers_for_path(path: str) -> str:
+    """Return which callers may use the path, in the terms of docs/reference/security.md."""
+    if path in PUBLIC_PATHS:
+        return "anybody"
+    return "nodes" if path in NODE_PATHS else "managers"

@@ -4,16 +4,19 @@ import io
 import shutil
 import subprocess
 import tarfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
 
+from common.fs.file_tree import stream_tar
 from common.project_paths import AUTOMATIC, DATA_PATH
-from common.projectfiles.archive import stream_archive
+from common.projectfiles.archive import listing_to_tree
 from common.projectfiles.contents import PathSource, choose_read_only_content, choose_volume_content
 from common.projectfiles.deployed import DeployedContent, DeployedPaths
 from common.projectfiles.generation import GenerationPlanner
+from common.projectfiles.listing import Listing
+from common.projectfiles.manifest import FilesManifest
 from common.protocol.project_files_api import CheckFilesRequest
 from worker.volumes.project_check import check_image, check_volume, stream_combined_image
 from worker.volumes.project_content import ROOT, deliver_files, is_delivered, prepare_mount_source
@@ -129,3 +132,9 @@ class ProjectVolume:
         if self.is_read_only:
             return msgspec.to_builtins(check_image(self._deployed_root, msgspec.convert(body, CheckFilesRequest)))
         return msgspec.to_builtins(check_volume(self.root, msgspec.convert(body, CheckFilesRequest)))
+
+
+def stream_archive(source: str, listing: Listing, manifest: FilesManifest) -> Iterator[bytes]:
+    """Yield the tar archive of a listing of `source`. Blocking. Raises InvalidArgument if a file differs from its entry."""
+    tree = listing_to_tree(source, listing, manifest)
+    yield from stream_tar(tree.entries, tree.read)

@@ -30,7 +30,6 @@ from common.model.node import NodeResources
 from common.model.shared import Platform
 from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
-from manager.loops.invariants import find_invariant_violations, find_transition_violations
 from manager.loops.reaper import service_removal_changes
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
 from manager.state.health import ServiceHealth, assess_health
@@ -42,6 +41,7 @@ from manager.store.store import StoreStateMachine
 from manager.store.transaction import Transaction, apply_transaction
 from manager.store.unknown_fields import PreservedUnknownFields
 from manager.store.view import LiveStoreView
+from tests.harness.store_invariants import find_invariant_violations, find_transition_violations
 from tests.simulation.worker import Behavior, Fault, next_transition
 
 replace = msgspec.structs.replace

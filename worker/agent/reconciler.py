@@ -233,12 +233,6 @@ class TaskReconciler:
             tracked.readiness = PortReadiness()  # for a restart of the container
         self._status_changes[task_id] = status
 
-    def check_invariants(self) -> None:
-        for task_id, tracked in self._tasks.items():
-            assert tracked.pending_action is None or tracked.pending_action.task_id == task_id
-            assert tracked.task is None or tracked.task.id == task_id
-            assert tracked.task is None or tracked.status.state.order >= tracked.task.status.state.order
-
 
 def _is_same_status(remote: TaskStatus, local: TaskStatus) -> bool:
     """Return whether the manager's status equals the worker's, ignoring timestamps."""

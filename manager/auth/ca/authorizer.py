@@ -45,11 +45,6 @@ RAFT_PATHS = frozenset({RAFT_STREAM_PATH, RAFT_SNAPSHOT_PATH})
 PEER_KEY: web.RequestKey[PeerIdentity] = web.RequestKey("peer", PeerIdentity)
 
 
-def allowed_callers_for_path(path: str) -> str:
-    """Return which callers may use the path, in the terms of docs/reference/security.md."""
-    return "anybody" if path in PUBLIC_PATHS else "nodes" if path in NODE_PATHS else "managers"
-
-
 class _OpenRequest(NamedTuple):
     request: web.Request
     peer: PeerIdentity

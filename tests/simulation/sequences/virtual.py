@@ -17,7 +17,7 @@ from cli.api.errors import ApiError
 from cli.main import run_command_line
 from common.model import Service
 from common.protocol import references
-from manager.loops.invariants import find_invariant_violations
+from tests.harness.store_invariants import find_invariant_violations
 from tests.simulation.sequences.daemon import SimulatedDaemon
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import STACKS, Container

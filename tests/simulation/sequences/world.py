@@ -11,7 +11,6 @@ from common.model.node import NodeShutdown
 from common.model.task import NetworkUse
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
-from manager.loops.invariants import find_transition_violations
 from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.stacks.volume_restore import find_restore_blockers, finish_restore
@@ -21,6 +20,7 @@ from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.state.volume_restores import active_restores
 from manager.store.base import CommitEvent, DeleteObject, PutObject
+from tests.harness.store_invariants import find_transition_violations
 from tests.simulation.cluster import Simulation
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import READY_TIMEOUT, STACKS, Container, parse_environment

@@ -17,9 +17,9 @@ from common.composefile.project_paths import find_project_paths
 from common.errors import InvalidArgument
 from common.project_paths import CONFIG_FILE, DATA_PATH, FILES_IMAGE_LABEL, PATH_KIND_LABEL
 from common.projectfiles import contents
-from common.projectfiles.archive import stream_archive
 from common.projectfiles.deployed import DeployedPaths
 from common.projectfiles.mounts import ProjectPathPlan, plan_project_paths
+from tests.harness.project_volume import stream_archive
 
 NOTHING_DEPLOYED = DeployedPaths()
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common.auth import caller
 from common.auth.caller import DEPLOY, FORWARDED_HEADER, METRICS, VIEW, Caller
-from common.auth.role_permissions import ACCESS_LEVELS, BUILD, CHANGE, KIND_PERMISSIONS, SEE, permissions_for_path
+from common.auth.role_permissions import ACCESS_LEVELS, BUILD, CHANGE, KIND_PERMISSIONS, SEE, KindPermissions
 from common.auth.route_policy import ROUTE_POLICY
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import (
@@ -479,3 +479,11 @@ async def test_shared_resource_conflicts_do_not_name_other_stacks(cluster: TwoSt
         assert not [text for item in cluster.objects_of("blog") for text in identifiers_of(item) if text in reply], (
             reply
         )
+
+
+def permissions_for_path(path: str) -> KindPermissions | None:
+    """Return the permissions for a path in common/auth/route_policy.py, or None if the table does not cover it."""
+    matches = [
+        (len(prefix), kind) for kind in KIND_PERMISSIONS for prefix in kind.paths if f"{path}/".startswith(f"{prefix}/")
+    ]
+    return max(matches, default=(0, None), key=lambda match: match[0])[1]

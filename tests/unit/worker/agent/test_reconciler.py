@@ -55,7 +55,7 @@ class ReconcilerHarness:
 
     def _record_actions(self, actions: list[TaskAction]) -> None:
         self.pending += actions
-        self.reconciler.check_invariants()
+        check_invariants(self.reconciler)
         for id, status in self.reconciler.take_status_changes().items():
             self.states.setdefault(id, []).append(status.state)
             self.errors[id] = status.err
@@ -384,7 +384,7 @@ class Simulation:
         self.order: dict[str, int] = {}
 
     def record_actions(self, actions: list[TaskAction]) -> None:
-        self.reconciler.check_invariants()
+        check_invariants(self.reconciler)
         for action in actions:
             assert action.task_id in self.reconciler
             assert action.task_id not in self.pending, "two concurrent actions for one task"
@@ -514,3 +514,10 @@ def test_terminated_task_releases_its_networks() -> None:
     assert harness.reconciler.networks_in_use() == {"n"}
     harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED))
     assert harness.reconciler.networks_in_use() == set()
+
+
+def check_invariants(reconciler) -> None:
+    for task_id, tracked in reconciler._tasks.items():
+        assert tracked.pending_action is None or tracked.pending_action.task_id == task_id
+        assert tracked.task is None or tracked.task.id == task_id
+        assert tracked.task is None or tracked.status.state.order >= tracked.task.status.state.order
