@@ -7,7 +7,6 @@ import logging
 import signal
 import sys
 from collections.abc import Mapping
-from functools import partial
 
 import structlog
 
@@ -19,7 +18,6 @@ from cli.dashboard.auth import DashboardBrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer, Json
 from cli.escape import echo
-from cli.stack.node import DeployTargetNode
 from cli.stack.request import add_user_and_registry_auth
 from common.aio import asyncio311
 from common.errors import Unavailable
@@ -38,7 +36,7 @@ def run_dashboard(endpoint: Endpoint, client: DaemonClient, name: str, port: int
     # Errors are shown in the page, so they are not logged.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
     asyncio311.patch_asyncio()
-    asyncio.run(_serve(endpoint, client, files, session, port, browser=browser))
+    asyncio.run(_serve(endpoint, files, session, port, browser=browser))
 
 
 def _fetch_session_info(client: DaemonClient) -> Json:
@@ -53,9 +51,7 @@ def _fetch_session_info(client: DaemonClient) -> Json:
     return info
 
 
-async def _serve(
-    endpoint: Endpoint, client: DaemonClient, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool
-) -> None:
+async def _serve(endpoint: Endpoint, files: Mapping[str, bytes], session: Json, port: int, *, browser: bool) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     if sys.platform != "win32":  # there, Ctrl-C cancels this task
         for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -66,7 +62,7 @@ async def _serve(
             DashboardBrowserAuth(),
             files,
             session,
-            partial(add_user_and_registry_auth, DeployTargetNode(client)),
+            add_user_and_registry_auth,
         )
         async with server.listen(port) as url:
             echo(

@@ -32,7 +32,7 @@ _TICKET_EXPIRED_MESSAGE = (
 )
 
 Json = dict[str, Any]
-DeploymentCompleter = Callable[[str, Json], tuple[Json, Mapping[str, str]]]
+DeploymentCompleter = Callable[[Json], tuple[Json, Mapping[str, str]]]
 
 
 class DashboardLoginRequest(msgspec.Struct):
@@ -139,7 +139,7 @@ class DashboardServer:
         """Forward a deployment with the user's registry credentials added, so that the page never sees them."""
         deployment = parse_json(await request.read(), Json)
         try:
-            body, headers = await asyncio.to_thread(self._complete_deployment, request.match_info["name"], deployment)
+            body, headers = await asyncio.to_thread(self._complete_deployment, deployment)
         except CliError as error:
             raise Unavailable(error.message) from None
         return await self._daemon.forward(request, msgspec.json.encode(body), **headers)

@@ -49,11 +49,6 @@ class DeployTargetNode:
         return (self._info.get("RegistryConfig") or {}).get("Own") or ""
 
     @property
-    def resolves_digests(self) -> bool:
-        """Whether the daemon resolves a stack's image digests. Daemons before 0.2.0 leave that to the client."""
-        return bool((self._info.get("RegistryConfig") or {}).get("Asks"))
-
-    @property
     def confines_images(self) -> bool:
         """Whether this user is allowed to build only images that are named after one of the user's stacks."""
         return bool((self._info.get("RegistryConfig") or {}).get("Confined"))

@@ -9,13 +9,11 @@ from functools import cache, partial
 from socket import gethostname
 from typing import Any
 
-from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path, with_query
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.credentials import image_auth_headers, stack_auth_headers
-from cli.image_digest import resolve_image_digest
+from cli.credentials import stack_auth_headers
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_bind_mount_notes
 from cli.stack.differences import CheckoutDifference, confirm_differences
@@ -29,7 +27,7 @@ from cli.stack.shared_images import find_image_building_services, with_built_ima
 from cli.stack.source import read_checkout_source
 from common.compose.errors import ComposeError
 from common.compose.images import FOLLOW_ALL, KEEP_OFFICIAL
-from common.compose.names import STACK_LABEL, Sections
+from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.composefile.templates import build_variable_templates
@@ -108,29 +106,11 @@ def encode_deployment(project: Sections, files: Contents, **extra: Any) -> Deplo
     return {"Project": project, "Contents": contents, **extra}
 
 
-def add_user_and_registry_auth(
-    node: DeployTargetNode, name: str, body: DeploymentBody
-) -> tuple[DeploymentBody, dict[str, str]]:
+def add_user_and_registry_auth(body: DeploymentBody) -> tuple[DeploymentBody, dict[str, str]]:
     """Return the deployment body with the user's name added, and the headers with the user's registry credentials."""
     services = (body.get("Project") or {}).get("services") or {}
-    images = {key: str(service.get("image") or "") for key, service in services.items()}
-    if not node.resolves_digests:
-        body = _adapt_for_older_daemon(node.client, name, {"Images": {}, "Accounts": {}, "Only": [], **body}, images)
-    return {**body, "By": deploying_user()}, stack_auth_headers(images.values())
-
-
-def _adapt_for_older_daemon(
-    client: DaemonClient, name: str, body: DeploymentBody, images: Mapping[str, str]
-) -> DeploymentBody:
-    """Adapt a deployment for a version before 0.2.0: resolve digests here, and deploy a stack without revisions whole."""
-    pins = {
-        key: resolve_image_digest(client, image) for key, image in images.items() if key not in body["Images"] and image
-    }
-    auths = {key: image_auth_headers(image)["X-Registry-Auth"] for key, image in images.items()} | body["Accounts"]
-    services = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    others = {service["Spec"]["Name"] for service in services} - {f"{name}_{key}" for key in images}
-    only = body["Only"] if others or len(body["Only"]) < len(images) else []
-    return {**body, "Images": pins | body["Images"], "Accounts": auths, "Only": only}
+    images = [str(service.get("image") or "") for service in services.values()]
+    return {**body, "By": deploying_user()}, stack_auth_headers(images)
 
 
 def send_deployment(
@@ -194,7 +174,7 @@ def _post_deployment(
     exit_code: int,
     one_off: Mapping[str, bool | str] | None,
 ) -> Plan:
-    body, headers = add_user_and_registry_auth(node, project.name, body)
+    body, headers = add_user_and_registry_auth(body)
     volumes = (body.get("Project") or {}).get("volumes") or {}
     notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
     path = stack_api_path(project.name, "" if one_off is None else "run")

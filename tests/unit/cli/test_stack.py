@@ -1,6 +1,5 @@
 """Tests `shoal up` and related commands without a cluster: project discovery, plan output and waiting for services."""
 
-import json
 import time
 from contextlib import nullcontext
 from pathlib import Path
@@ -352,11 +351,9 @@ def test_wait_fails_if_service_is_removed() -> None:
         DeploymentMonitor(client, plan).wait_until_converged(StatusLines(()), strict=True)
 
 
-def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) -> None:
-    """The client detects the older release from a single /info request. A still older daemon has no stack API at all."""
+def test_deploy_to_a_daemon_without_the_stack_api_is_refused(tmp_path: Path) -> None:
     info = {"Name": "one", "Swarm": {"NodeID": "n1", "Nodes": 2}, "RegistryConfig": {"Own": "localhost:5000"}}
-    responses = {"/info": info, "/distribution/busybox/json": {"Descriptor": {"digest": "sha256:1"}}}
-    responses |= {"/services": [{"Spec": {"Name": "shop_web"}}]}
+    responses = {"/info": info}
     compose = MergedComposeFiles(
         {"services": {"web": {"image": "busybox"}}, "volumes": {}, "secrets": {}, "configs": {}}, ""
     )
@@ -371,7 +368,3 @@ def test_client_resolves_images_and_registry_for_older_daemon(tmp_path: Path) ->
         *(f"GET {path}" for path in responses),
         "POST /shoal/v1/cluster/stacks/shop",
     ]
-    sent = json.loads(daemon.requests[-1][1])
-    assert (sent["Images"]["web"]["Digest"], sent["Only"]) == ("sha256:1", []), (
-        "a stack without revisions must be deployed in full"
-    )

@@ -50,8 +50,8 @@ def make_fake_daemon() -> web.Application:
     return app
 
 
-def complete_deploy_request(name: str, body: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
-    return {**body, "By": name}, {"X-Registry-Config": "secret"}
+def complete_deploy_request(body: dict[str, Any]) -> tuple[dict[str, Any], dict[str, str]]:
+    return {**body, "By": "me"}, {"X-Registry-Config": "secret"}
 
 
 class Page:
@@ -177,7 +177,7 @@ async def test_deployment_gets_local_registry_credentials(page: Page) -> None:
     async with page.send_request("/shoal/v1/cluster/stacks/shop?dry-run=1", "POST", json={"Project": {}}) as response:
         echoed = await response.json()
     assert echoed["path"].endswith("/shop?dry-run=1")
-    assert json.loads(echoed["body"]) == {"Project": {}, "By": "shop"}
+    assert json.loads(echoed["body"]) == {"Project": {}, "By": "me"}
     assert echoed["headers"]["x-registry-config"] == "secret"
     status, _ = await read_error(page.send_request("/shoal/v1/cluster/stacks/shop", "POST", data=b"["))
     assert status == 400
