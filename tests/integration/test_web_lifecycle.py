@@ -304,7 +304,7 @@ async def test_missing_haproxy_is_reported(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(version, "PROGRAM", "no-such-program")
     async with proxy_testbed(tmp_path) as testbed:
         await testbed.set_services(service("s1", SHOP_ROUTE))
-        assert testbed.proxy.error == "no-such-program is not installed: run `shoald setup` to install it"
+        assert testbed.proxy.error == "no-such-program is not installed: run `shoald setup --yes` to install it"
 
 
 @pytest.mark.parametrize(

@@ -139,6 +139,8 @@ class FakeHost:
 
     def run_step(self, operation: str, *arguments: str, report: object) -> None:
         match operation:
+            case "add_apt_archive":
+                self._change(operation)
             case "install_packages":
                 self._change(operation, has_venv=True, python="/usr/bin/python3")
             case "stage":
