@@ -80,8 +80,7 @@ class StatusReport:
         outcome = f", {deploy['Status']}" if deploy["Status"] else ""
         age = format_timestamp_age(deploy["At"]).lower()
         lines = [f"Last deploy: {stack}revision {deploy['Revision']}{outcome}, {age}{author}"]
-        if source := describe_source(deploy):
-            lines.append(f"Commit: {source}")
+        lines += _describe_serving(deploy)
         return [title, *map(escape_control_chars, lines)]
 
     def _service_section(self, height: int) -> list[str]:
@@ -210,3 +209,19 @@ def _format_lag(seconds: float | None) -> str:
     if seconds is None:
         return "-"
     return f"{seconds:.0f} s" if seconds < 120 else humanize_duration(seconds).lower()
+
+
+def _describe_serving(deploy: Mapping[str, Any]) -> list[str]:
+    """Name what serves. A stack without running services, or a manager of version 0.3.0, has only the last deploy's commit."""
+    serving = deploy.get("Serving")
+    if not serving:
+        return [f"Commit: {describe_source(deploy)}"] if deploy.get("Source") else []
+
+    lines = []
+    for each in serving:
+        services = f" in {', '.join(each['Services'])}" if len(serving) > 1 else ""
+        if source := describe_source(each):
+            lines.append(f"Serving: commit {source}{services}")
+        elif services or each["Revision"] != deploy["Revision"]:
+            lines.append(f"Serving: revision {each['Revision']}{services}")
+    return lines

@@ -26,6 +26,7 @@ from manager.findings.services import describe_service_state
 from manager.findings.verdict import ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
 from manager.stacks.builds import describe_sync_failure
+from manager.stacks.serving import describe_serving
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.progress import describe_revision
 from manager.state.request_failures import is_checking_requests
@@ -149,6 +150,7 @@ def _deploy_json(view: StoreView, stack: Stack) -> Json:
         "Status": revision.status,
         "Message": describe_revision(view, revision),
         "RolledBack": sorted(key for key, progress in revision.progress.items() if progress.state == ROLLED_BACK),
+        "Serving": describe_serving(view, stack),
         "SyncError": describe_sync_failure(stack),
     }
 

@@ -59,7 +59,7 @@ def test_status_and_history_name_the_commit_through_a_rollback(
     assert deploy(cluster, directory) == [second, first], "a revision keeps the commit that introduced it"
 
     shoal(cluster, directory, "rollback")
-    assert f"Commit: {first} (Öffnen" in shoal(cluster, directory, "status")
+    assert f"Serving: commit {first} (Öffnen" in shoal(cluster, directory, "status")
 
 
 def compose_file(*services: str, **settings: str) -> dict[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from common.model import Alert, Node, Service, Stack
-from common.model.stack import DEPLOYED, REACHED_STATES
+from common.model.stack import REACHED_STATES, SUCCEEDED
 from common.text.commits import format_commit
 from manager.findings.finder import order_findings
 from manager.findings.finding import (
@@ -26,6 +26,7 @@ from manager.findings.finding import (
     Kind,
 )
 from manager.findings.stacks import STACK_ALERT_PREFIX
+from manager.stacks.deploy_history import deploy_of_build
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.progress_lookup import current_progress
@@ -76,11 +77,14 @@ def _build_alert(finding: Finding) -> Alert:
     )
 
 
-def _describe_sync_resolution(view: StoreView, name: str) -> str:
+def _describe_sync_resolution(view: StoreView, alert: Alert) -> str:
+    name = alert.stack
     stack = next(iter(view.find(Stack, "name", name)), None)
     if stack is None or stack.follow is None:
         return f"stack {name} no longer follows a repository"
-    if stack.latest_build and stack.latest_build.status != DEPLOYED:
+    if alert.subject == STACK_ALERT_PREFIX + name:
+        return f"stack {name} can poll its repository again"
+    if stack.latest_build and deploy_of_build(stack, stack.latest_build).status != SUCCEEDED:
         return ""
     return f"stack {name} has deployed commit {format_commit(stack.commit)}"
 
@@ -93,7 +97,7 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
     if alert.subject.endswith(_LABEL_SUFFIXES):
         return f"resolved: {alert.text}"
     if alert.topic == DEPLOYS and alert.subject.startswith(STACK_ALERT_PREFIX):
-        return _describe_sync_resolution(view, alert.stack)
+        return _describe_sync_resolution(view, alert)
     if alert.topic in SERVICE_TOPICS:
         return _describe_service_resolution(view, alert)
     if alert.topic in VOLUME_TOPICS:

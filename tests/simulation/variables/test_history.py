@@ -43,6 +43,7 @@ def test_each_commit_has_one_entry_with_its_true_outcome(laptop: Checkout) -> No
     assert "services" in laptop.shoal("stack history --log shop")
     (serving,) = laptop.cluster.get(STACK_PATH)["Serving"]
     assert (serving["Source"]["Commit"], serving["Services"]) == (good, ["db", "web"])
+    assert f"Serving: commit {good}\n" in laptop.shoal("status shop", 2)
 
 
 def test_corrected_variable_is_deployed_by_sync_but_not_by_a_poll(laptop: Checkout, url: str) -> None:

@@ -164,6 +164,9 @@ async def test_failing_build_is_reported_once_and_retried_a_limited_number_of_ti
     await manager.post(f"{PATH}/sync", None)
     await leader.poll(60)
     assert not list_alerts(leader.store.view(), Kind.DEPLOY)
+    assert not alert_resolution_message(leader.store.view(), alert, ()), "its tasks can still fail"
+    succeeded = replace(leader.stack.current_revision, status="succeeded")
+    await leader.store.commit([PutObject(replace(leader.stack, revisions=[succeeded]))])
     assert alert_resolution_message(leader.store.view(), alert, ()) == "stack shop has deployed commit 111111111111"
 
 
