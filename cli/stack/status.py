@@ -36,12 +36,12 @@ def warn_about_unreachable_services(client: DaemonClient, stack: str, names: Col
 
 
 def _wait_for_request_verdict(client: DaemonClient, stack: str) -> dict[str, Any]:
-    deadline = time.monotonic() + REQUEST_CHECK_TIMEOUT
+    deadline = client.clock.monotonic() + REQUEST_CHECK_TIMEOUT
     status: dict[str, Any] = client.get(STATUS_PATH, stack=stack)
     if status.get("CheckingRequests"):
         echo(f"Requests have been failing; waiting up to {REQUEST_CHECK_TIMEOUT:.0f}s for them to recover", err=True)
-    while status.get("CheckingRequests") and time.monotonic() < deadline:
-        time.sleep(REQUEST_POLL_INTERVAL)
+    while status.get("CheckingRequests") and client.clock.monotonic() < deadline:
+        client.clock.sleep(REQUEST_POLL_INTERVAL)
         status = client.get(STATUS_PATH, stack=stack)
     return status
 
