@@ -48,6 +48,7 @@ from manager.recovery.backup.restoring import capture_backup
 from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from manager.recovery.migration.store_location import StoreLocation
 from manager.recovery.migration.switchover import StoreRedirect, poll_store_location, serve_across_migrations
+from manager.stacks.rotated_service import keep_rotated_values
 from manager.state.bootstrap import bootstrap_changes, check_cluster_membership, describe_local_node
 from manager.state.vault import Vault
 from manager.store.raft.membership import ConsensusGroup
@@ -115,6 +116,7 @@ async def _serve(
             heartbeat_age=dispatcher.heartbeat_age,
             leader_age=dispatcher.leader_age,
             image_retention=retention,
+            keep_values=partial(keep_rotated_values, vault),
         )
         driver = ControlLoopDriver(
             store,

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from cli.compose.find import ComposeProject
 from cli.stack.plan import Plan
-from cli.stack.source import is_committed_file
+from cli.stack.source import is_committed_file, is_untracked_file
 from common.composefile.contents import SECTIONS
+from common.fs.local_git import find_work_tree
 
 
 def list_secret_files(project: ComposeProject) -> dict[str, str]:
@@ -19,6 +21,15 @@ def list_secret_files(project: ComposeProject) -> dict[str, str]:
             if entry.get("file"):
                 files[f"{section}.{name}"] = project.compose.resolve_path(str(entry["file"]))
     return files
+
+
+def mark_untracked_secrets(project: ComposeProject, templates: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Record in the deployment's templates which secrets are not part of the code. Without Git, that is unknown."""
+    files = {key: path for key, path in list_secret_files(project).items() if key.startswith("secrets.")}
+    if not files or project.is_followed or not find_work_tree(Path(project.compose.directory).resolve()):
+        return templates
+    untracked = (key for key, path in files.items() if is_untracked_file(path))
+    return templates | {key: {**templates.get(key, {}), "Untracked": True} for key in untracked}
 
 
 def describe_replaced_secrets(project: ComposeProject, plan: Plan) -> list[str]:

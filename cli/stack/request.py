@@ -17,7 +17,7 @@ from cli.credentials import stack_auth_headers
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_bind_mount_notes
 from cli.stack.differences import CheckoutDifference, confirm_differences
-from cli.stack.local_secrets import describe_replaced_secrets, list_secret_files
+from cli.stack.local_secrets import describe_replaced_secrets, list_secret_files, mark_untracked_secrets
 from cli.stack.node import DeployTargetNode
 from cli.stack.origin import describe_origin
 from cli.stack.plan import Plan
@@ -81,7 +81,7 @@ def build_deployment(
         "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),
-        "Templates": build_variable_templates(project.compose),
+        "Templates": mark_untracked_secrets(project, build_variable_templates(project.compose)),
     }
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)

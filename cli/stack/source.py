@@ -37,3 +37,13 @@ def is_committed_file(file: str) -> bool:
         return not read_git_text(path.parent, "status", "--porcelain", "--", path.name)
     except (OSError, GitError):
         return False
+
+
+def is_untracked_file(file: str) -> bool:
+    """Return whether the file, which can be missing, is known not to be in Git."""
+    path = Path(file).resolve()
+    root = find_work_tree(path)
+    try:
+        return root is None or not read_git_text(root, "--literal-pathspecs", "ls-files", "--", str(path))
+    except GitError:
+        return False

@@ -76,6 +76,7 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     - `defaults`, `stored`: what .env and the cluster had for them.
     - `files`: a service's env files. `inherited` names the project variables that it keeps in place of a missing one.
     - `env_files`: what 0.3.0 records instead of those two: the files' contents, in which None stands for all project variables.
+    - `untracked`: a secret's file is in a Git checkout, but is not part of the code.
     """
 
     settings: dict[str, Any] = {}
@@ -86,6 +87,7 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     env_files: list[dict[str, str] | None] = []
     files: list[EnvFileTemplate] = []
     inherited: list[str] | None = None
+    untracked: bool = False
 
 
 class Deployment(Spec, frozen=True, kw_only=True):
@@ -160,6 +162,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     `spec_version` is the version that the revision deploys. `stable_version` is the last one that has worked for its monitor period, or 0.
     `has_completed` means that this version has run to completion before, whatever becomes of a rerun.
     `was_ready` means that a superseded version was working, and only its monitor period had not passed.
+    `kept_values` means that the service was rolled back to an earlier definition, but with this revision's rotated values.
     """
 
     service_id: str
@@ -170,6 +173,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     error: str = ""
     failed_task: str = ""
     was_ready: bool = False
+    kept_values: bool = False
 
 
 class Revision(Spec, frozen=True, kw_only=True):

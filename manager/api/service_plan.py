@@ -14,6 +14,8 @@ from manager.api.services import admit_update_request
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.plan import DeployPlan, DeployPlanStep
 from manager.stacks.planner import PlannedDeploy
+from manager.stacks.rollback_variables import with_restored_values
+from manager.stacks.rotated_service import find_restored_values
 from manager.stacks.services import plan_service_update
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
@@ -40,6 +42,8 @@ class ServicePlanApi(Endpoints):
             has_effect, notes = bool(step.fields or step.restarts), [*spec_warnings(view, changed.spec)]
             steps = [step, *_plan_other_services(view, related)]
             plan = DeployPlan(name=service.spec.name, revision=0, changed=has_effect, steps=steps, notes=notes)
+            if request.query.get("rollback"):
+                plan = with_restored_values(plan, find_restored_values(self._context.vault, view, changes))
             return (), add_capacity_errors_to_plan(view, PlannedDeploy(plan, changes))
 
         return http.json_response(await self._context.transact(build, in_thread=await http.has_large_body(request)))

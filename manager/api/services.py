@@ -27,7 +27,8 @@ from manager.context import Context
 from manager.loops.reaper import service_removal_changes
 from manager.loops.rollback import roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
-from manager.stacks.rotated_service import keep_rotated_values
+from manager.stacks.rotated_service import find_restored_values, keep_rotated_values
+from manager.stacks.rotated_values import describe_restored_values
 from manager.state import cluster_credentials
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait
 from manager.state.lookup import require_object
@@ -109,10 +110,11 @@ class ServicesApi(Endpoints):
             )
             updated, related = admit_update_request(view, service, body, request, version, self._context.vault)
             updated = replace(updated, credentials=auth, previous_credentials=old_auth)
-            return [*related, PutObject(updated)], [
-                *spec_warnings(view, updated.spec),
-                *_shared_rollback_warnings(related),
-            ]
+            changes = [*related, PutObject(updated)]
+            notes = [*spec_warnings(view, updated.spec), *_shared_rollback_warnings(related)]
+            if rollback and (names := find_restored_values(self._context.vault, view, changes)):
+                notes.append(describe_restored_values(names))
+            return changes, notes
 
         warnings = await _request_warnings(self._context, request, body)
         warnings += await self._context.transact(build, in_thread=await http.has_large_body(request))
@@ -135,7 +137,7 @@ def admit_update_request(
 ) -> tuple[Service, list[Change]]:
     """Return the service after an update or rollback, and the changes to other objects, such as its default network."""
     if request.query.get("rollback"):
-        rollback = roll_back_service(view, service, keep_values=partial(keep_rotated_values, view, vault))
+        rollback = roll_back_service(view, service, keep_values=partial(keep_rotated_values, vault))
         return rollback.service, [change for change in rollback.changes if change.object is not rollback.service]
     spec = merge_client_spec(view, service.spec, body, request.headers.get("User-Agent", ""))
     check_manual_scaling(service, spec, version)

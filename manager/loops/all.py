@@ -27,6 +27,7 @@ from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
 from manager.loops.restart import TaskRestartLoop
 from manager.loops.roles import NodeRoleChangeLoop
+from manager.loops.rollback import KeepValues
 from manager.loops.root_rotation import RootCARotationLoop
 from manager.loops.scheduler import Scheduler
 from manager.loops.schedules import CronLoop
@@ -52,6 +53,7 @@ def create_control_loops(
     heartbeat_age: Callable[[str], float] = lambda node_id: 0.0,
     leader_age: Callable[[], float] = lambda: 0.0,
     image_retention: ImageRetentionPolicy | None = None,
+    keep_values: KeepValues | None = None,
 ) -> list[ControlLoop]:
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
@@ -70,7 +72,7 @@ def create_control_loops(
         GlobalServiceLoop(ids),
         CronLoop(),
         JobLoop(ids),
-        RollingUpdateLoop(ids),
+        RollingUpdateLoop(ids, keep_values),
         ServiceDependencyLoop(),
         TaskRestartLoop(ids),
         UpdateGapLoop(),

@@ -113,7 +113,10 @@ def _has_held_trial_task(view: StoreView, service: Service) -> bool:
 
 
 def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change]:
-    """Return the rollback of an update that waits for a required dependency in vain."""
+    """Return the rollback of an update that waits for a required dependency in vain.
+
+    It keeps no new values: the service has not run with them, and they may be why the dependency failed.
+    """
     if service.stopped or not service.fallback or service_policy(service).update.failure_action != "rollback":
         return []
     for dependency in service.spec.depends_on:

@@ -21,11 +21,12 @@ from manager.state.path_files import find_mount_of_image, find_sharing_services,
 from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
-from manager.state.stable_version import is_unproven, rollback_spec, with_restored_version
+from manager.state.specs import is_trying_rotated_values
+from manager.state.stable_version import is_unproven, rollback_spec, with_restored_version, with_rollback_fallback
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_rollback
 
-KeepValues = Callable[[Service, ServiceSpec], ServiceSpec]
+KeepValues = Callable[[StoreView, Service, ServiceSpec], ServiceSpec]
 
 
 class UpdateFailure(NamedTuple):
@@ -52,7 +53,8 @@ def roll_back_service(
     """Restore the service's stable or previous version, after a `failure` or at the caller's request. Raises ShoalError.
 
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
-    `keep_values` adapts the target of a finished update. An unfinished one returns to exactly the version that still serves.
+    `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
+    the fallback until the rollback completes.
     """
     return _RollbackPlanner(view, service, failure, keep_values).plan()
 
@@ -66,6 +68,7 @@ class _RollbackPlanner:
         self._failure = failure
         self._keep_values = keep_values
         self._restored: dict[str, Service] = {}
+        self._rotated: set[str] = set()  # the IDs of those that keep newer values
 
     def plan(self) -> ServiceRollback:
         self._restore(self._service, self._failure or UpdateFailure("manually requested rollback"))
@@ -78,20 +81,34 @@ class _RollbackPlanner:
         target = rollback_spec(service)
         if target is None:
             raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
-        if self._keep_values and not is_unproven(service):
-            target = self._keep_values(service, target)
+        rotated = self._with_rotated_values(service, target)
 
         # With more permissions than the update had, a deploy user could restore an admin's spec by making an update fail.
         identity = _update_author(self._view, service) if self._failure else caller.current_caller()
-        restored = admit_rollback(self._view, service, target, identity)
+        restored = admit_rollback(self._view, service, target if is_unproven(service) else rotated, identity)
+        is_rejected = self._failure or self._service.canary_state or service.canary_state
+        restored = with_restored_version(service, restored, can_be_undone=not is_rejected)
+        if rotated != target:
+            self._rotated.add(service.id)
+        if rotated != target and is_unproven(service):
+            attempt = admit_rollback(self._view, restored, rotated, identity)
+            restored = with_rollback_fallback(service, restored, attempt)
         if self._failure or service is not self._service:
             restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
 
         status = UpdateStatus(state="rollback_started", started_at=self._view.now)
         status = status.with_message(cause.message, cause.reason, cause.task_id)
-        restored = replace(restored, update_status=None if is_job(service) else status)
-        is_rejected = self._failure or self._service.canary_state or service.canary_state
-        self._restored[service.id] = with_restored_version(service, restored, can_be_undone=not is_rejected)
+        self._restored[service.id] = replace(restored, update_status=None if is_job(service) else status)
+
+    def _with_rotated_values(self, service: Service, target: ServiceSpec) -> ServiceSpec:
+        if self._keep_values is None or is_trying_rotated_values(service):
+            return target
+        try:
+            return self._keep_values(self._view, service, target)
+        except Conflict:
+            if self._failure or is_unproven(service):
+                return target  # ending an unfinished update is never refused
+            raise
 
     def _restore_files(self, stack: Stack) -> Stack:
         files = dict(stack.files)
@@ -138,6 +155,8 @@ class _RollbackPlanner:
                 progress[key] = with_rollback(restored, each)
             elif restored and each.state == ROLLED_BACK and self._undoes_rollback_of(restored, each.spec_version):
                 progress[key] = replace(each, state=DEPLOYING, error="", failed_task="")
+            if restored:
+                progress[key] = replace(progress[key], kept_values=restored.id in self._rotated)
         if progress == revision.progress:
             return stack
         return replace(stack, revisions=[*stack.revisions[:-1], with_progress(stack, revision, progress)])

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from common.clock import pending_deadline
 from common.compose.names import STACK_LABEL
 from common.errors import ShoalError
+from common.ids import random_object_id
 from common.model import Service, Task, TaskState, UpdateStatus
 from common.model.recorded_reason import RecordedReason
 from common.model.service_policy import UpdatePolicy
@@ -25,7 +26,7 @@ from manager.loops.canary import advance_canary
 from manager.loops.handover import can_prepare_replacement
 from manager.loops.ordered import replaceable_slots, task_became_healthy
 from manager.loops.restart_backoff import delay_before_restart
-from manager.loops.rollback import UpdateFailure, roll_back_service
+from manager.loops.rollback import KeepValues, UpdateFailure, roll_back_service
 from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
@@ -37,6 +38,7 @@ from manager.state.dependencies import is_update_in_progress
 from manager.state.policy import active_update_policy
 from manager.state.slots import (
     MAX_TASKS_PER_RECONCILE,
+    IdGenerator,
     awaits_dependencies,
     is_job,
     is_on_lost_node,
@@ -45,7 +47,7 @@ from manager.state.slots import (
     shut_down_task,
     timedelta_from_ns,
 )
-from manager.state.specs import is_rolling_back
+from manager.state.specs import is_rolling_back, is_trying_rotated_values
 from manager.state.stable_version import with_finished_update
 from manager.state.update_order import starts_replacement_first
 from manager.state.volumes import awaits_volume_move
@@ -60,6 +62,10 @@ class RollingUpdateLoop(TaskCreatingLoop):
     name = "updater"
     serial = False
     kinds = (Service, Task)
+
+    def __init__(self, ids: IdGenerator = random_object_id, keep_values: KeepValues | None = None) -> None:
+        super().__init__(ids)
+        self._keep_values = keep_values
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
@@ -102,7 +108,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
             yield from settled
             return
         if (failed := rollout.failure_over_threshold()) and (
-            changes := _apply_failure_action(view, service, rollout.config, failed)
+            changes := _apply_failure_action(view, service, rollout.config, failed, self._keep_values)
         ):
             yield from changes
             return
@@ -232,17 +238,23 @@ def _complete_or_wait(view: StoreView, service: Service, rollout: Rollout) -> Ch
     return PutObject(with_finished_update(replace(service, update_status=status)))
 
 
-def _apply_failure_action(view: StoreView, service: Service, config: UpdatePolicy, task: Task) -> list[Change]:
+def _apply_failure_action(
+    view: StoreView, service: Service, config: UpdatePolicy, task: Task, keep_values: KeepValues | None
+) -> list[Change]:
     """Return the changes that pause or roll back the update, or none if the failure action is "continue"."""
     error = _describe_task_failure(task)
     rolling_back = is_rolling_back(service)
     if config.failure_action == "continue":
         return []
     assert service.update_status is not None
-    if config.failure_action == "rollback" and not rolling_back and service.previous_spec is not None:
+    if is_trying_rotated_values(service):
+        error += "; the earlier code failed with the new variables or secrets, so their earlier values return"
+    can_roll_back = service.previous_spec is not None and (not rolling_back or is_trying_rotated_values(service))
+    if config.failure_action == "rollback" and can_roll_back:
         message = format_update_failure("update rolled back", task.id, error)
+        failure = UpdateFailure(message, task.status.reason, task.id)
         try:
-            return roll_back_service(view, service, UpdateFailure(message, task.status.reason, task.id)).changes
+            return roll_back_service(view, service, failure, keep_values=keep_values).changes
         except ShoalError as rejection:  # pausing keeps the tasks that are still healthy
             error += f"; cannot roll back: {_describe_rejection(view, service, rejection)}"
     state, summary = ("rollback_paused", "rollback paused") if rolling_back else ("paused", "update paused")

@@ -32,7 +32,6 @@ from manager.stacks.variables import read_stored_variables, store_variables
 from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
 from manager.state.progress_lookup import find_running_revision
-from manager.state.stable_version import is_unproven
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 
@@ -94,11 +93,6 @@ def plan_apply_variables(
 
     services = [each for key in deployment.only for each in view.find(Service, "name", cluster_service_name(name, key))]
     _check_dependencies_started(view, services)
-    if unproven := [service.spec.name for service in services if is_unproven(service)]:
-        notes.append(
-            f"WARNING: an earlier update of {summarize_names(unproven)} is unfinished. If it fails or is rejected, the earlier "
-            "values return with the earlier code: then run `shoal env apply`"
-        )
     newest = max((find_running_revision(stack, service) for service in services), key=lambda each: each.number)
     prepared = prepare_deployment(name, replace(deployment, source=newest.source, notes=notes))
     planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)

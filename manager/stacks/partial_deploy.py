@@ -14,6 +14,7 @@ from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
 from manager.stacks.revisions import deployment_from_revision, find_stack
+from manager.stacks.rotated_values import with_kept_values
 from manager.stacks.translate import PreparedDeployment
 from manager.state.progress_lookup import find_running_revision
 from manager.state.vault import Vault
@@ -82,11 +83,15 @@ def merge_with_running_services(view: StoreView, stack: Stack, partial: Deployme
             for service in view.find(Service, "name", cluster_service_name(stack.spec.name, key)):
                 sources.setdefault(find_running_revision(stack, service).number, set()).add(key)
 
-    merged = partial
-    for revision in reversed(stack.revisions):
-        if revision.number in sources or revision is stack.current_revision:
+    current = deployment_from_revision(stack, stack.current_revision, vault, partial.author)
+    rotated = {key for key, progress in stack.current_revision.progress.items() if progress.kept_values}
+    merged = _add_services(partial, current, sources.get(stack.current_revision.number, ()))
+    for revision in reversed(stack.revisions[:-1]):
+        if keys := sources.get(revision.number):
             source = deployment_from_revision(stack, revision, vault, partial.author)
-            merged = _add_services(merged, source, sources.get(revision.number, ()))
+            if keys & rotated:
+                merged = _add_services(merged, with_kept_values(source, current), keys & rotated)
+            merged = _add_services(merged, source, keys - rotated)
     return merged
 
 

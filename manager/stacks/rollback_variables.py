@@ -1,6 +1,7 @@
 """Decides which variables a stack's rollback deploys.
 
-A rollback of code keeps the current stored values. Only if there is no code to roll back, it undoes the change of the variables.
+A rollback of code keeps the current stored values and untracked secrets. Only if there is no code to roll back, it undoes their change.
+Any other value can be a credential or a part of the release, so the plan names it, and the client asks.
 """
 
 from __future__ import annotations
@@ -14,9 +15,15 @@ from common.compose.variables import plain_key
 from common.model import Deployment, Revision, Stack
 from common.model.stack import FAILED, VariableTemplate
 from manager.stacks.apply_variables import record_variables
+from manager.stacks.plan import DeployPlan
 from manager.stacks.planner import PlannedDeploy
 from manager.stacks.revisions import deployment_from_revision
-from manager.stacks.rotated_values import with_rotated_values
+from manager.stacks.rotated_values import (
+    describe_restored_values,
+    find_rotations,
+    with_rotated_values,
+    with_untracked_secrets,
+)
 from manager.stacks.variable_templates import find_differences, find_stored_values, find_used_values
 from manager.stacks.variables import read_stored_variables, store_variables
 from manager.state.vault import Vault
@@ -40,6 +47,8 @@ class RollbackVariables:
         self.deployment = self._target
         if not self._is_undo:
             self.deployment = with_rotated_values(self._target, self._current, self._find_kept_values())
+        if not _has_same_code(self.deployment, self._current):
+            self.deployment = with_untracked_secrets(self.deployment, self._current)
 
     def _find_deployed_values(self) -> dict[str, str]:
         """After a partial deploy, services can disagree about a variable. The value that is still stored is the newer one."""
@@ -65,8 +74,9 @@ class RollbackVariables:
         stored = _with_plain_keys(self._stored)
         if self._stack.current_revision.status == FAILED:
             return stored
-        waiting = {*_collect(self._current, find_used_values)}
-        waiting.update(name for template in self._current.templates.values() for name in template.values)
+        used = _collect(self._current, find_used_values)
+        names = {*used, *(name for template in self._current.templates.values() for name in template.values)}
+        waiting = {key for key in names if used.get(key) != stored.get(key)}
         return {key: value for key, value in stored.items() if key not in waiting} | self._deployed
 
     def complete(self, rollback: PlannedDeploy) -> PlannedDeploy:
@@ -85,7 +95,26 @@ class RollbackVariables:
             notes.append(f"Stored variables keep their current values: {', '.join(kept)}")
         if newer := [key for key, value in _with_plain_keys(stored).items() if used.get(key, value) != value]:
             notes.append(f"The next deploy uses other stored values than this revision: {', '.join(newer)}")
-        return PlannedDeploy(replace(plan, notes=notes), changes)
+        if secrets := self._find_kept_secrets():
+            notes.append(f"Secrets that are not in Git keep their current data: {', '.join(secrets)}")
+        restored = self._find_restored_values(plan, stored) - {*map(plain_key, names)}
+        return PlannedDeploy(with_restored_values(replace(plan, notes=notes), sorted(restored)), changes)
+
+    def _find_kept_secrets(self) -> list[str]:
+        untracked = (where for where, template in self.deployment.templates.items() if template.untracked)
+        return [where for where in untracked if self.deployment.contents.get(where) != self._target.contents.get(where)]
+
+    def _find_restored_values(self, plan: DeployPlan, stored: Mapping[str, str]) -> set[str]:
+        """Return the secrets and the variables that change to anything but their stored value."""
+        templates = self.deployment.templates
+        values = _with_plain_keys(stored)
+        rotations = find_rotations(templates.values(), _collect(self._current, find_used_values))
+        names = {rotation.key for rotation in rotations if rotation.old != values.get(rotation.key)}
+        for step in plan.steps:
+            is_from_file = step.kind == "secret" and not templates.get(step.key, VariableTemplate()).settings
+            if is_from_file and any(field.name == "content" for field in step.fields):
+                names.add(step.key)
+        return names
 
     def _restore_stored_values(self) -> dict[str, str]:
         """A variable that was set again since it was deployed keeps its value."""
@@ -101,6 +130,20 @@ class RollbackVariables:
             else:
                 restored.pop(key, None)
         return restored
+
+
+def with_restored_values(plan: DeployPlan, names: list[str]) -> DeployPlan:
+    if not names:
+        return plan
+    return replace(plan, restored_values=names, notes=[*plan.notes, f"WARNING: {describe_restored_values(names)}"])
+
+
+def _has_same_code(target: Deployment, current: Deployment) -> bool:
+    return (
+        with_current_key_names(target.project) == with_current_key_names(current.project)
+        and _image_digests(target) == _image_digests(current)
+        and with_untracked_secrets(target, current).contents == current.contents
+    )
 
 
 def _collect(deployment: Deployment, find: Callable[[VariableTemplate], dict[str, str]]) -> dict[str, str]:

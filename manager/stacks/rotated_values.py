@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from common.compose.errors import ComposeError
 from common.compose.spelling import with_current_key_names, with_legacy_key_names
-from common.compose.variables import ENV_FILE_USE, UNTRACED_USE, split_variable_key
+from common.compose.variables import COMMIT_VARIABLE, ENV_FILE_USE, UNTRACED_USE, split_variable_key
 from common.composefile.budget import ComposeExpansionBudget
 from common.model import Deployment
 from common.model.stack import VariableTemplate
@@ -43,8 +43,13 @@ def find_rotations(templates: Collection[VariableTemplate], values: Mapping[str,
     )
 
 
+def describe_restored_values(names: Iterable[str]) -> str:
+    return f"this restores the earlier values of {', '.join(names)}, which may have been revoked"
+
+
 def find_release_variables(templates: Iterable[VariableTemplate]) -> set[str]:
-    return {name for each in templates for name, place in each.fixed.items() if not place.endswith(_ROTATABLE_PLACES)}
+    uses = (use for each in templates for use in each.fixed.items())
+    return {COMMIT_VARIABLE, *(name for name, place in uses if not place.endswith(_ROTATABLE_PLACES))}
 
 
 def with_rotated_values(target: Deployment, current: Deployment, values: Mapping[str, str]) -> Deployment:
@@ -70,11 +75,12 @@ def with_rotated_values(target: Deployment, current: Deployment, values: Mapping
 
     rotations = find_rotations(target.templates.values(), values)
     for key in project["services"].keys() & current.project["services"].keys():
-        supplied = _find_supplied_names(current.templates.get(f"services.{key}"), values)
+        supplied = find_supplied_names(current.templates.get(f"services.{key}"), values)
         project["services"][key] = _carry_settings(
             project["services"][key], current.project["services"][key], rotations, supplied
         )
-    for where in contents.keys() - templates.keys():  # it came from a file, or from a release without templates
+    interpolated = {where for where, template in templates.items() if template.settings}
+    for where in contents.keys() - interpolated:  # it came from a file, or from a release without templates
         if where.startswith("secrets.") and current.templates.get(where, VariableTemplate()).stored:
             contents[where] = current.contents.get(where, contents[where])
 
@@ -83,7 +89,22 @@ def with_rotated_values(target: Deployment, current: Deployment, values: Mapping
     return replace(target, project=with_legacy_key_names(project), contents=contents, templates=templates)
 
 
-def _find_supplied_names(template: VariableTemplate | None, values: Mapping[str, str]) -> set[tuple[str, str]]:
+def with_untracked_secrets(target: Deployment, current: Deployment) -> Deployment:
+    """Return an earlier deployment with the current data of the secrets whose files are not in Git."""
+    kept = {where: each for where, each in current.templates.items() if each.untracked and where in target.contents}
+    contents = {where: data for where, data in current.contents.items() if where in kept}
+    return replace(target, contents=target.contents | contents, templates=target.templates | kept)
+
+
+def with_kept_values(target: Deployment, current: Deployment) -> Deployment:
+    """Return what a service runs after manager/stacks/rotated_service.py has adapted its rollback from `current` to `target`."""
+    known = {key for each in target.templates.values() for key in (*each.values, *find_used_values(each))}
+    stored = (pair for each in current.templates.values() for pair in find_stored_values(each).items())
+    values = {key: value for key, value in stored if key in known}
+    return with_untracked_secrets(with_rotated_values(target, current, values), current)
+
+
+def find_supplied_names(template: VariableTemplate | None, values: Mapping[str, str]) -> set[tuple[str, str]]:
     """Return the names and values of the stored variables that a service uses, if they are among `values`."""
     stored = find_stored_values(template) if template else {}
     return {(split_variable_key(key)[1], value) for key, value in stored.items() if values.get(key) == value}

@@ -13,7 +13,7 @@ from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, BackendRole, ServicePolicy, UpdatePolicy
-from manager.state.specs import host_mode_ports, is_rolling_back, route_ports
+from manager.state.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 
 
 def service_policy(service: Service) -> ServicePolicy:
@@ -55,6 +55,9 @@ def resolve_policy(spec: ServiceSpec, backend: BackendRole | None = None) -> Ser
 def active_update_policy(service: Service) -> UpdatePolicy:
     """Return the policy of the service's current update or rollback."""
     policy = service_policy(service)
+    if is_trying_rotated_values(service):
+        chosen = policy.rollback if policy.update.is_configured else policy.update
+        return replace(chosen, failure_action="rollback")
     if is_rolling_back(service):
         return policy.rollback
     if service.fallback is None and not policy.update.is_configured:  # there is no stable version to restore

@@ -154,6 +154,11 @@ def is_rolling_back(service: Service) -> bool:
     return service.update_status is not None and service.update_status.state == "rollback_started"
 
 
+def is_trying_rotated_values(service: Service) -> bool:
+    """Return whether a rollback runs the stable version's code with newer values, and can still return to the earlier ones."""
+    return is_rolling_back(service) and service.fallback is not None
+
+
 def _stable_open_ports(service: Service) -> list[str]:
     if is_rolling_back(service):
         return service.restored_ports

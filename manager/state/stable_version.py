@@ -54,6 +54,8 @@ def without_fallback(service: Service) -> Service:
 
 def with_finished_update(service: Service) -> Service:
     """Return the service with its current version as the stable one, unless that is a canary, as in a service without tasks."""
+    if service.fallback and service.update_status and service.update_status.state == "rollback_completed":
+        service = replace(service, previous_spec=None, previous_credentials=b"")  # it differs only in revoked values
     return service if service.canary_state else without_fallback(service)
 
 
@@ -66,6 +68,18 @@ def with_restored_version(before: Service, restored: Service, *, can_be_undone: 
         previous_spec=before.spec if can_be_undone else None,
         credentials=before.previous_credentials,
         previous_credentials=before.credentials if can_be_undone else b"",
+    )
+
+
+def with_rollback_fallback(before: Service, stable: Service, attempt: Service) -> Service:
+    """Return `attempt`, which is the restored service `stable` with newer values, with `stable` as its fallback."""
+    version = stable.spec_version.index
+    fallback = before.fallback or UpdateFallback(spec_version=version)
+    return replace(
+        attempt,
+        fallback=replace(fallback, spec_version=version),
+        previous_spec=stable.spec,
+        previous_credentials=stable.credentials,
     )
 
 

@@ -31,6 +31,7 @@ from common.model.shared import Platform
 from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
 from manager.loops.reaper import service_removal_changes
+from manager.loops.rollback import KeepValues
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.specs import apply_service_spec
@@ -55,6 +56,8 @@ def next_batch(queue: ReconcileQueue, view: LiveStoreView) -> ReconcileBatch | N
 class Simulation:
     """Simulates a cluster. `commit` applies a change from a user or worker, and `settle` runs the control loops until they are idle."""
 
+    keep_values: KeepValues | None = None
+
     def __init__(self, seed: int = 0) -> None:
         self.random = Random(seed)
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
@@ -76,7 +79,11 @@ class Simulation:
         retention = parse_image_retention(DaemonSettings().image_retention)
         return ReconcileQueue(
             create_control_loops(
-                self.new_id, heartbeat_age=self.heartbeat_age, leader_age=self.leader_age, image_retention=retention
+                self.new_id,
+                heartbeat_age=self.heartbeat_age,
+                leader_age=self.leader_age,
+                image_retention=retention,
+                keep_values=self.keep_values,
             )
         )
 

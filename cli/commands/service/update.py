@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.urls import object_path
+from cli.api.errors import ApiError
+from cli.api.urls import object_path, with_query
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.field import request_field_option
@@ -19,10 +21,13 @@ from cli.service import collections, scalars
 from cli.service.collections import get_dotted_path
 from cli.service.pinning import pin_image_digest, service_registry_auth_headers
 from cli.service.references import resolve_network_id, resolve_spec_references
+from cli.service.restored_values import confirm_restored_values
 from cli.service.scalars import CONTAINER_SPEC, split_shell_command
 from cli.service.spec import ServiceFlags, apply_update_options
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.show.prompt import is_interactive
+from common.compose.names import STACK_LABEL
 
 
 @click.command(
@@ -86,6 +91,11 @@ def update_service(
     with_registry_auth: bool = False,
 ) -> str:
     """Replace a service's spec and return its ID. The request fails if the service has changed since it was read."""
+    if rollback and is_interactive() and STACK_LABEL in (spec.get("Labels") or {}):
+        with suppress(ApiError):  # Docker has no such route, and the rollback reports any other error itself
+            path = f"/shoal/v1/cluster/services/{found['ID']}/plan"
+            confirm_restored_values(client.post(with_query(path, {"rollback": "previous"}), spec))
+
     response = client.post(
         object_path("services", found["ID"], "update"),
         spec,

@@ -15,6 +15,7 @@ from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument, names_argument
 from cli.names.stack_arguments import stack_name_option
+from cli.service.restored_values import confirm_restored_values
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.show.status_area import StatusLines
@@ -59,16 +60,19 @@ def rollback(
 ) -> None:
     """Without STACK, rolls back the project in the current directory.
 
-    Also restores the revision's images, secrets and configs, but never the data in volumes. Stored variables keep their values, unless
-    nothing else has changed. The rollback is recorded as a new revision.
+    Also restores the revision's images, secrets and configs, but never the data in volumes. Stored variables and secret files
+    that Git does not track keep their values, unless nothing else has changed. The rollback is recorded as a new revision.
     """
     name = select_stack(session, name, given)
     if not name:
         raise click.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     stored = fetch_stored_variables(session.client, name).values
-    if stored and to is None and not dry_run and is_interactive():
-        _confirm_restored_variables(session, name)
+    if not dry_run and is_interactive():
+        preview = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
+        confirm_restored_values(preview)
+        if to is None:
+            _confirm_restored_variables(preview)
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print_plan_notes(plan)
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")
@@ -77,9 +81,8 @@ def rollback(
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
 
 
-def _confirm_restored_variables(session: CliSession, stack: str) -> None:
+def _confirm_restored_variables(preview: Plan) -> None:
     """The user may not know that the last revision rotated a password, and mean the release before it."""
-    preview = session.client.post(with_query(stack_api_path(stack, "rollback"), {"dry-run": True}))
     if names := preview.get("RestoredVariables"):
         warning = f"This restores the earlier values of {', '.join(names)}. To roll back code instead, pass --to."
         confirm(False, escape_control_chars(warning), "Nothing was changed.")

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from datetime import datetime, timedelta
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
 from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
+from manager.stacks.rotated_service import keep_rotated_values
 from manager.stacks.volume_restore import find_restore_blockers, finish_restore
 from manager.state import path_files
 from manager.state.slots import should_task_run
@@ -94,6 +95,7 @@ class RowVolume(SimulatedVolume):
 
 class World(Simulation):
     def __init__(self) -> None:
+        self.keep_values = partial(keep_rotated_values, VAULT)
         self.powered_off: set[str] = set()
         self.older_nodes: set[str] = set()  # which report no reasons
         self.running_tasks: dict[str, Task] = {}

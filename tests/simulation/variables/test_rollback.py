@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from common.fs.local_git import run_git
+from tests.simulation.sequences.target import Disturbance
 from tests.simulation.variables.checkout import Checkout, decline
 
 USES = [
@@ -90,13 +92,81 @@ def test_terminal_confirms_before_a_rotation_is_undone(laptop: Checkout, monkeyp
     assert laptop.environment() == {"KEY": "rotated"}
 
 
-def test_rotation_during_a_canary_can_be_applied_again_after_its_rejection(laptop: Checkout) -> None:
-    canary = "environment: [KEY], deploy: {replicas: 2, update_config: {canary: 1}}"
+@pytest.mark.parametrize("setting", USES)
+def test_rejected_canary_keeps_a_rotated_value(laptop: Checkout, setting: str) -> None:
+    canary = f"{setting}, deploy: {{replicas: 2, update_config: {{canary: 1}}}}"
+    laptop.write({"reference.env": "URL=pg://postgres:$KEY@db", ".env": "DERIVED=pg://postgres:$KEY@db"})
     laptop.shoal("env set -p shop KEY=revoked")
     release(laptop, 1, canary)
     release(laptop, 2, canary)
-    assert "then run `shoal env apply`" in laptop.shoal("env set KEY=rotated --apply")
+    laptop.shoal("env set KEY=rotated")
+    release(laptop, 2, canary)
+    expected = json.dumps(laptop.container()).replace("app:2", "app:1").replace("v.2", "v.1")
+
     laptop.shoal("service rollback shop_web")
-    assert laptop.environment() == {"KEY": "revoked"}  # the approved tasks never had another value
-    laptop.shoal("env apply")
+    assert [json.dumps(each) for each in running_containers(laptop)] == [expected] * 2
+    laptop.shoal("service rollback shop_web", 1)
+
+
+def running_containers(laptop: Checkout) -> list[dict]:
+    laptop.cluster.wait(30)
+    return [
+        task["Spec"]["ContainerSpec"] for task in laptop.cluster.get("/tasks") if task["Status"]["State"] == "running"
+    ]
+
+
+@pytest.mark.parametrize(("value", "expected"), [("rotated", "rotated"), ("crash", "first")])
+def test_failed_update_keeps_a_value_unless_the_earlier_code_fails_with_it(
+    laptop: Checkout, value: str, expected: str
+) -> None:
+    laptop.shoal("env set -p shop KEY=first")
+    release(laptop, 1)
+    laptop.write({"compose.yaml": "services: {web: {image: 'app:crash', environment: [KEY]}}"})
+    laptop.cluster.run_command(laptop.directory, ["up", "--wait"], Disturbance(0.2, "KILL"))
+    laptop.shoal(f"env set KEY={value} --apply", 1)
+    assert [(each["Image"], each["Env"]) for each in running_containers(laptop)] == [("app:1", [f"KEY={expected}"])]
+
+    laptop.shoal("env set KEY=first --apply")
+    assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"KEY": "first"})
+
+
+def release_with_secret(laptop: Checkout, number: int, data: str) -> None:
+    web = f"{{image: 'app:{number}', secrets: [key]}}"
+    laptop.write({"key.txt": data, "compose.yaml": f"services: {{web: {web}}}\nsecrets: {{key: {{file: key.txt}}}}"})
+    laptop.shoal("up --wait")
+
+
+@pytest.mark.parametrize("command", ["rollback", "service rollback shop_web"])
+@pytest.mark.parametrize(("is_tracked", "number", "is_kept"), [(False, 2, True), (False, 1, False), (True, 2, False)])
+def test_rollback_of_code_keeps_an_untracked_secret(
+    laptop: Checkout, command: str, is_tracked: bool, number: int, is_kept: bool
+) -> None:
+    run_git(laptop.directory, "init")
+    release_with_secret(laptop, 1, "revoked")
+    if is_tracked:
+        run_git(laptop.directory, "add", "key.txt")
+    release_with_secret(laptop, number, "rotated")
+    rotated = laptop.container()["Secrets"]
+
+    output = laptop.shoal(command)
+    assert laptop.container()["Image"] == "app:1"
+    assert (laptop.container()["Secrets"] == rotated) == is_kept
+    assert ("earlier values of secrets.key" in output) != is_kept
+
+
+@pytest.mark.parametrize("command", ["rollback", "rollback --to 1", "service rollback shop_web"])
+def test_terminal_confirms_before_a_local_value_is_restored(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    for number, value in enumerate(("revoked", "rotated"), 1):
+        laptop.write({".env": f"KEY={value}"})
+        release(laptop, number)
+    monkeypatch.setattr("cli.commands.stack.revisions.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.commands.service.update.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", decline)
+    assert "restores the earlier values of KEY" in laptop.shoal(command, 1)
+    assert laptop.container()["Image"] == "app:2"
+
+    laptop.shoal("env import .env")
+    laptop.shoal("rollback")
     assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"KEY": "rotated"})

@@ -1,0 +1,19 @@
+"""Confirms a rollback that restores values which may be revoked credentials."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from cli.escape import escape_control_chars
+from cli.show.prompt import confirm
+
+
+def confirm_restored_values(preview: Mapping[str, Any]) -> None:
+    """Prompt if the plan of a rollback names such values. Raises SilentExit if the user declines."""
+    if names := preview.get("RestoredValues"):
+        warning = (
+            f"This restores the earlier values of {', '.join(names)}, which may have been revoked. "
+            "To keep the current ones, deploy the earlier code with `shoal up` instead."
+        )
+        confirm(False, escape_control_chars(warning), "Nothing was changed.")
