@@ -18,6 +18,7 @@ class DeployProgress(NamedTuple):
     is_ready: bool = False
     is_waiting: bool = False
     seconds_left: int | None = None
+    monitored_seconds: float = 0  # managers of 0.3.0 report only the end of the monitor period
 
 
 def read_progress(service: Service) -> DeployProgress | None:
@@ -32,11 +33,14 @@ def read_progress(service: Service) -> DeployProgress | None:
         is_ready=raw.get("Ready", False),
         is_waiting=raw.get("Waiting", False),
         seconds_left=raw.get("SecondsLeft"),
+        monitored_seconds=raw.get("MonitoredSeconds", 0),
     )
 
 
 class RevisionConvergence(Convergence):
     """Reads the recorded progress. Without one, it follows the service's update status, as Docker's client does."""
+
+    _has_converged = False
 
     def assess(self, service: Service, health: ServiceHealth) -> ServiceHealth:
         progress = read_progress(service)
@@ -55,13 +59,12 @@ class RevisionConvergence(Convergence):
 
     def _assess_deploying(self, service: Service, health: ServiceHealth, progress: DeployProgress) -> ServiceHealth:
         if progress.is_ready:
-            period = min(monitor_period_override(default=math.inf), self._max_monitor_period)
-            return self._await_monitor_period(health, period)
+            return self._assess_ready(health, progress)
         if service.get("Stopped"):
-            has_converged = self.stable_at <= self._clock.monotonic()
-            return health if has_converged else health._replace(state="failed", reason="stopped during the deployment")
+            interrupted = health._replace(state="failed", reason="stopped during the deployment")
+            return health if self._has_converged else interrupted
 
-        self.stable_at = math.inf
+        self._has_converged = False
         if progress.seconds_left is not None:
             health = health._replace(reason=f"{health.reason} ({_format_time_left(progress.seconds_left)})")
         if progress.is_waiting or health.failure_reason or health.dependency_failed:
@@ -69,6 +72,16 @@ class RevisionConvergence(Convergence):
         if health.is_healthy and self._update_state != "paused":  # a canary that awaits approval is paused
             return health._replace(state="changing")
         return health
+
+    def _assess_ready(self, health: ServiceHealth, progress: DeployProgress) -> ServiceHealth:
+        """Wait for the recorded result, unless the command waits for only a part of the monitor period."""
+        awaited = min(monitor_period_override(default=math.inf), self._max_monitor_period)
+        remaining = awaited - progress.monitored_seconds
+        self._has_converged = remaining <= 0
+        if self._has_converged:
+            return health
+        self.stable_at = self._clock.monotonic() + remaining  # only schedules the next poll
+        return health._replace(state="changing", reason="verifying that tasks are stable")
 
     def _assess_failure(self, health: ServiceHealth, progress: DeployProgress) -> ServiceHealth:
         is_rolled_back = progress.state == "rolled back"

@@ -8,7 +8,7 @@ from common.model import Service
 from common.model.stack import DEPLOYING
 from manager.state.dependencies import is_replacing_tasks
 from manager.state.health import ServiceHealth
-from manager.state.progress import advance_progress, is_ready
+from manager.state.progress import advance_progress, is_ready, monitored_time
 from manager.state.progress_lookup import find_service_stack, progress_in_revision
 from manager.state.task_condition import TaskCondition, classify_task, slow_start_deadline
 from manager.state.task_counts import tasks_in_phase
@@ -18,7 +18,8 @@ from manager.store.base import StoreView
 def progress_json(view: StoreView, service: Service, health: ServiceHealth, number: int) -> dict[str, Any] | None:
     """Return the service's progress in revision `number`, or None if that is not recorded.
 
-    `Ready` means that only the monitor period remains. `TaskID` names the task that failed, or the slow one that has `SecondsLeft`.
+    `Ready` means that only the monitor period remains, of which `MonitoredSeconds` have passed.
+    `TaskID` names the task that failed, or the slow one that has `SecondsLeft`.
     `Waiting` means that the managers are still deciding, whatever the service's health says.
     """
     stack = find_service_stack(view, service)
@@ -33,6 +34,8 @@ def progress_json(view: StoreView, service: Service, health: ServiceHealth, numb
     if advance_progress(view, progress, is_current=True).error:  # the leader is about to record a failure
         return result | {"Waiting": True}
     result["Ready"] = is_ready(view, service, health)
+    if result["Ready"]:
+        result["MonitoredSeconds"] = monitored_time(view, service).total_seconds()
     result["Waiting"] = _has_tolerated_delay(view, service)
     return result | _slow_start_json(view, service)
 

@@ -11,7 +11,7 @@ separate question, for manager/findings/verdict.py.
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -140,6 +140,13 @@ def monitor_deadline(view: StoreView, service: Service) -> datetime | None:
         return None
     monitor = timedelta_from_ns(service_policy(service).update.monitor)
     return pending_deadline(newest.status.up_since or EPOCH, monitor, view.now)
+
+
+def monitored_time(view: StoreView, service: Service) -> timedelta:
+    """Return how much of a ready service's monitor period has passed."""
+    period = timedelta_from_ns(service_policy(service).update.monitor)
+    remaining = (monitor_deadline(view, service) or view.now) - view.now
+    return max(period - remaining, timedelta())
 
 
 def with_rollback(service: Service, progress: ServiceProgress) -> ServiceProgress:

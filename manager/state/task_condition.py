@@ -9,6 +9,7 @@ Compose, because killing a migration or a data conversion does more harm than wa
     exits                               is retried under its restart policy, and fails at MAX_CONSECUTIVE_EXITS
     exits after a long attempt          fails if visitors have no other task
     exits while a dependency starts     is retried
+    exits while its whole stack starts  is retried, because not every dependency is declared
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ DEPENDENCY_STARTUP_TIME = timedelta(seconds=90)
 # Applies instead during an outage, from when the dependency listens again. A database may reject its first clients.
 DEPENDENCY_WARMUP_TIME = timedelta(seconds=5)
 MAX_RETRIED_OUTAGE = timedelta(seconds=20)  # of one attempt
+STACK_STARTUP_TIME = timedelta(seconds=30)
 
 
 class TaskCondition(Enum):
@@ -60,7 +62,7 @@ class TaskCondition(Enum):
 
 
 def classify_task(view: StoreView, service: Service, task: Task, started_at: datetime | None = None) -> TaskCondition:
-    """Return the task's condition. `started_at` is when its service was started, if not by an update."""
+    """Return the task's condition. `started_at` is when all services of its stack were started together."""
     state = task.status.state
     if state in EXITED_STATES:
         return TaskCondition.RETRIED if _is_exit_retried(view, service, task, started_at) else TaskCondition.EXITED
@@ -121,6 +123,8 @@ def _is_exit_retried(view: StoreView, service: Service, task: Task, started_at: 
         return False
     if task.status.state is TaskState.REJECTED or not may_restart(service, task):
         return False
+    if started_at and view.now < started_at + STACK_STARTUP_TIME:
+        return True
 
     started_at = started_at or (service.update_status and service.update_status.started_at) or EPOCH
     is_outage = _is_update_outage(view, service)

@@ -42,8 +42,6 @@ from manager.state.task_counts import keeps_failing
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 
-CRASH_TOLERANCE = timedelta(seconds=30)  # many applications exit and restart until their database accepts connections
-
 
 def needs_node(view: StoreView, record: ComposeImport) -> bool:
     """Return whether the node has work to do. Compose's containers start again only after the stack's tasks are deleted."""
@@ -155,25 +153,25 @@ def _release(service: Service, report: ImportReport) -> Service:
 
 
 def _find_failure(view: StoreView, record: ComposeImport) -> str:
-    tolerates_crashes = view.now < record.changed_at + CRASH_TOLERANCE
     for service in _services(view, record):
         current = health.assess_health(view, service)
-        has_failed = current.state == health.FAILED or (current.state == health.FAILING and not tolerates_crashes)
-        if has_failed and not _is_still_starting(view, record, service):
+        if current.state in (health.FAILING, health.FAILED) and _is_final(view, record, service, current):
             return f"service {service.spec.name} failed: {current.reason}"
     return ""
 
 
-def _is_still_starting(view: StoreView, record: ComposeImport, service: Service) -> bool:
-    """Return whether an update would keep waiting for each task that is unhealthy or has exited."""
+def _is_final(view: StoreView, record: ComposeImport, service: Service, current: health.ServiceHealth) -> bool:
+    """Return whether an update would stop waiting for the tasks. A port conflict may be a stale report about Docker."""
     conditions = set()
     for task in filter(should_task_run, view.find(Task, "service", service.id)):
         conditions.add(classify_task(view, service, task, record.changed_at))
         if keeps_failing(service, task) and (previous := find_previous_task(view, task)):
             conditions.add(classify_task(view, service, previous, record.changed_at))
     if conditions & {TaskCondition.UNHEALTHY, TaskCondition.EXITED}:
+        return True
+    if conditions & {TaskCondition.SLOW, TaskCondition.RETRIED}:
         return False
-    return bool(conditions & {TaskCondition.SLOW, TaskCondition.RETRIED})
+    return current.state == health.FAILED or TaskCondition.UNSCHEDULABLE in conditions
 
 
 def _describe_unready_service(view: StoreView, record: ComposeImport) -> str:
