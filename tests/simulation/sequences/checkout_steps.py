@@ -1,5 +1,7 @@
 """Checks that a laptop, a fresh clone and a followed repository produce the same stack, or name the difference."""
 
+import shutil
+import subprocess
 from copy import deepcopy
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -9,6 +11,12 @@ from tests.simulation.sequences.target import Result, Target
 from tests.simulation.sequences.user import StackUser
 
 ENV_FILES = {"STORED": ".env", "WEB_KEY": "web.env", "WORKER_KEY": "worker.env"}  # untracked, with one variable each
+SECRET_FILE = "key.txt"  # untracked if the env files are local
+GIT_ENVIRONMENT = {  # for reproducible commit hashes
+    f"GIT_{role}_{field}": value
+    for role in ("AUTHOR", "COMMITTER")
+    for field, value in {"NAME": "Ann", "EMAIL": "ann@example.com", "DATE": "2026-01-01T00:00:00Z"}.items()
+}
 
 
 class CheckoutSteps:
@@ -24,7 +32,10 @@ class CheckoutSteps:
         """
         user = self._user
         user.do_heal()
-        if laptop != "none":
+        _commit_project(user.directory, [*ENV_FILES.values(), *([SECRET_FILE] if laptop == "local" else [])])
+        if laptop == "none":
+            user.do_up()
+        else:
             self._deploy_env_files(value, is_imported=laptop == "imported")
         before = self._specs()
 
@@ -33,7 +44,11 @@ class CheckoutSteps:
         if laptop == "imported":
             require(before == self._specs() and user.is_acceptable(result), "imported-files-suffice", result.output)
 
-        for name in ENV_FILES.values():
+        if laptop == "local":
+            self._rotate_secret_file()
+
+        shutil.rmtree(user.directory / ".git")  # the other steps would spend most of their time in git
+        for name in (".gitignore", *ENV_FILES.values()):
             (user.directory / name).unlink(missing_ok=True)
         if laptop == "local":
             user.do_down()  # after a rollback to these revisions, every deploy would ask for the files
@@ -57,24 +72,44 @@ class CheckoutSteps:
             return self._user.push()
         with TemporaryDirectory(dir=self._user.directory.parent) as name:
             clone = Path(name)
-            (clone / "site").mkdir()
-            for path, text in self._user.file.files().items():
-                (clone / path).write_text(text)
+            _git(self._user.directory, "clone", "--template=", ".", name)
             if has_env_files:
                 _write_env_files(clone, "development")
             return self._user.shoal("up", "--wait", directory=clone)
+
+    def _rotate_secret_file(self) -> None:
+        user = self._user
+        user.do_up("--yes")
+        user.do_edit("secret", "next")
+        expected = user.file
+        user.do_edit("release", "next")
+        user.do_up("--yes")
+        result = user.shoal("rollback")
+        require(user.is_acceptable(result), "rollback-succeeds", result.output)
+        user.check_deployed(expected, "rollback-keeps-untracked-secret")
 
     def _specs(self) -> dict[str, dict]:
         return {role: service["Spec"] for role, service in self._user.deployed().items()}
 
     def _compare(self, before: dict[str, dict], after: dict[str, dict], result: Result) -> None:
-        named = [name for name in ENV_FILES if name in result.output]
+        named = [name for name in (*ENV_FILES, SECRET_FILE) if name in result.output]
         if self._user.is_acceptable(result):
             require(
                 _without_variables(before, named) == _without_variables(after, named), "checkouts-agree", result.output
             )
         else:
             require(named and before == after, "refusal-names-the-difference", result.output)
+
+
+def _git(directory: Path, *arguments: str) -> None:
+    subprocess.run(["git", *arguments], cwd=directory, env=GIT_ENVIRONMENT, check=True, capture_output=True)
+
+
+def _commit_project(directory: Path, ignored: list[str]) -> None:
+    (directory / ".gitignore").write_text("\n".join(ignored))
+    _git(directory, "init", "--template=")
+    _git(directory, "add", ".")
+    _git(directory, "commit", "-m", "Release")
 
 
 def _write_env_files(directory: Path, value: str) -> None:

@@ -15,6 +15,7 @@ from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.stacks.volume_restore import begin_restore
 from tests.simulation.sequences.builder import SimulatedBuilder
+from tests.simulation.sequences.docker import SimulatedDocker
 from tests.simulation.sequences.world import NODES, VAULT, World
 
 INFO = {
@@ -84,6 +85,9 @@ def _respond_with(body: object):
 class SimulatedDaemon:
     def __init__(self, world: World) -> None:
         self._world = world
+        self.docker = SimulatedDocker(world)
+        self._responses: dict[bytes, bytes] = {}
+        self._responses_at = world.now
         self._loop = _SingleThreadLoop()
         self._loop.run_until_complete(self._start())
 
@@ -103,6 +107,7 @@ class SimulatedDaemon:
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
             *SimulatedBuilder().routes(),
+            *self.docker.routes(),
         ]
         self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)
         await self._runner.setup()
@@ -129,7 +134,13 @@ class SimulatedDaemon:
         return http.json_response({"ID": restore.id, "Time": world.now})
 
     def respond(self, request: bytes) -> bytes:
-        return self._loop.run_until_complete(self._exchange(request))
+        """Reuse the response to a GET until another method is used or time passes, which it does with every commit."""
+        if self._responses_at != self._world.now or not request.startswith(b"GET"):
+            self._responses_at = self._world.now
+            self._responses.clear()
+        if request not in self._responses:
+            self._responses[request] = self._loop.run_until_complete(self._exchange(self.docker.add_survey(request)))
+        return self._responses[request]
 
     async def _exchange(self, request: bytes) -> bytes:
         closed = self._loop.create_future()

@@ -70,8 +70,11 @@ ACTIONS = {
     "change-release": 0.7,
     "replace-node": 0.7,
     "prune": 1,
+    "import": 0.3,
+    "rotate": 0.6,
 }
-VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node", "prune")
+VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node", "prune", "import")
+NEWER_ACTIONS = ("checkouts", "shutdown", "import")  # 0.3.0 lacks their features
 MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker with node-local data cannot follow them
 
 
@@ -93,6 +96,8 @@ class _Generator:
             self._omitted += MOVING_ACTIONS
         self._builds = is_virtual and seed % 7 == 3
         self._has_proxy = is_virtual and seed % 6 == 5
+        self._imports = is_virtual and seed % 11 in (1, 6)
+        self._upgrades = is_virtual and seed % 11 in (2, 9)
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -111,12 +116,22 @@ class _Generator:
             steps.append("edit proxy proxy")
         if self._builds:
             steps.append("edit build yes")
-        steps.append("up")
-        while count_steps(steps) < length - 2:
+        if self._imports:
+            steps += [*self._import(), "edit fault none"]
+        if self._upgrades:
+            steps += ["install-older", "up"]
+            self._extend(steps, weights | dict.fromkeys(NEWER_ACTIONS, 0), self._random.randrange(length // 2 + 1))
+            steps.append("upgrade")
+        else:
+            steps.append("up")
+        self._extend(steps, weights, length - 2)
+        return [*steps, "heal", "down"]
+
+    def _extend(self, steps: list[str], weights: dict[str, float], length: int) -> None:
+        while count_steps(steps) < length:
             steps += self._action(self._choose_weighted(weights))
             if self._stores_variables and self._choose(True, False):
                 steps.append(f"variable {self._choose('set', 'apply', 'apply')} {len(steps)}")
-        return [*steps, "heal", "down"]
 
     def _action(self, action: str) -> list[str]:
         scope = self._choose("all", self._role())
@@ -146,6 +161,8 @@ class _Generator:
             "undo-update": [f"undo-update {server}"],
             "stack-deploy": ["edit fault none", "edit migrate none", "stack-deploy"],
             "down-volumes": ["down-volumes", self._up()],
+            "rotate": [f"rotate {self._choose('canary', 'failure', 'success')} {self._random.randrange(1000)}"],
+            "import": ["down-volumes", *self._import(), self._up()],
             "join-volumes": ["edit storage none", "edit uploads shared", "heal", "edit storage database", "planned-up"],
             "checkouts": [self._checkouts()],
             "drain": [f"drain {node}"],
@@ -154,6 +171,11 @@ class _Generator:
             "wait": [f"wait {self._choose(5, 35)}"],
         }
         return steps.get(action, [action])
+
+    def _import(self) -> list[str]:
+        fault = self._choose("none", self._choose_weighted(FAULTS))
+        signal = self._choose("none", "none", "INT", "KILL", "LEADER")
+        return [f"edit fault {fault}", f"import {self._choose(0, 1, 2)} {signal} {self._choose(1, 4, 8, 20)}"]
 
     def _checkouts(self) -> str:
         laptop = self._choose("none", "local", "imported", "imported")

@@ -4,16 +4,19 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from common.model import VolumePlacement
+from common.model import Node, VolumePlacement
 from tests.simulation.sequences.checkout_steps import CheckoutSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
+from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.project import STACKS
+from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import virtual_cluster
 
+STEP_GROUPS = (DirectSteps, PlanSteps, CheckoutSteps, ImportSteps, RotationSteps)
 MAX_OUTAGE = 30  # seconds for a stop-first update, including a move of its volume
 MAX_FAULTY_OUTAGE = 80  # the same with a slow start or a rollback
 FAILOVER_RISK_TIME = 20  # seconds without power after which a volume may fail over before its node has booted
@@ -32,7 +35,7 @@ class SequenceRunner:
         self._log(step)
         name, *arguments = step.split()
         method = f"do_{name.replace('-', '_')}"
-        groups = [group(self._target, self._users[0]) for group in (DirectSteps, PlanSteps, CheckoutSteps)]
+        groups = [group(self._target, self._users[0]) for group in STEP_GROUPS]
         [action] = [getattr(owner, method) for owner in (self, self._users[0], *groups) if hasattr(owner, method)]
         if name in ("edit", "switch"):
             action(*arguments)
@@ -92,9 +95,29 @@ class SequenceRunner:
         self._target.world.partition(self._target.nodes[int(number)], float(seconds))
 
     def do_change_release(self, number: str) -> None:
-        """Switch a node between this release's task statuses and those of 0.3.0."""
-        self._target.world.older_nodes ^= {self._target.nodes[int(number)]}
+        """Switch a worker between this release and 0.3.0."""
+        world = self._target.world
+        node = self._target.nodes[int(number)]
+        if world.view.get(Node, node).spec.role == "worker":
+            world.set_release(node, is_older=node not in world.older_nodes)
         self._target.kill_leader()
+
+    def do_install_older(self) -> None:
+        """Start with 0.3.0 on every node, so that clients and managers use none of the newer features."""
+        for node in self._target.nodes:
+            self._target.world.set_release(node, is_older=True, is_manager=node == self._target.nodes[0])
+
+    def do_upgrade(self) -> None:
+        """Hand the store to a new leader as 0.3.0 would have written it, and upgrade the nodes. No working task may restart."""
+        world = self._target.world
+        before = {user: _running_task_ids(user) for user in self._users if user.checks.is_settled()}
+        world.drop_newer_fields()
+        self._target.kill_leader()
+        for node in self._target.nodes:
+            world.set_release(node, is_older=False)
+            self._target.wait(5)
+        for user, ids in before.items() if not self._drained else ():
+            require(_running_task_ids(user) <= ids, "upgrade-restarts-nothing", user.file.stack)
 
     def do_prune(self) -> None:
         """Prune the networks, and check that the managers would let no node prune a volume of a service or a revision."""
@@ -120,6 +143,10 @@ class SequenceRunner:
         world.add_node(name)
         self._target.nodes[int(number)] = name
         self._drained = ""
+
+
+def _running_task_ids(user: StackUser) -> set[str]:
+    return {task["ID"] for task in user.checks.running_tasks()}
 
 
 def _check_outage(outage: Outage, *, is_shutdown: bool) -> None:

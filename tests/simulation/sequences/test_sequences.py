@@ -59,6 +59,10 @@ SEQUENCES = {
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "start while a dependency restarts": "up; stop migrate; crash db; start migrate",
     "shutdown during a drain's handover": "up; drain 2; wait 0.5; shutdown 1 1",
+    "rotations": "rotate failure 1; rotate success 2; rotate canary 3",
+    "rotations with shared files": "edit uploads path; rotate failure 1; rotate canary 2; checkouts none followed 3",
+    "imports": "edit fault web-crash; import 1 none 0; edit fault web-slow; import 1 INT 4; import 2 KILL 4; heal",
+    "upgrades": f"install-older; up; variable apply 1; {NEXT}; up; upgrade; rollback; heal",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
@@ -157,6 +161,11 @@ SEQUENCES = {
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "backend stops first": ("no-downtime", "site behind a proxy", (admission, "find_backend_role", lambda *_: None)),
+    "failed update restores a revoked value": (
+        "rollback-keeps-rotation",
+        "rotations",
+        ("manager.loops.rollback.with_rollback_fallback", lambda before, stable, attempt: stable),
+    ),
     "exit code ignores the rollback": (
         "bad-up-fails",
         "repeated up",

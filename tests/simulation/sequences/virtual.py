@@ -10,10 +10,11 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 
+import msgspec
+
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.connection import DaemonConnection
-from cli.api.errors import ApiError
 from cli.main import run_command_line
 from common.model import Service
 from common.protocol import references
@@ -96,6 +97,7 @@ class VirtualCluster:
     def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
         self._world = world
         self._daemon = daemon
+        self.docker = daemon.docker
         self.nodes = [*NODES]
         self._responses: dict[str, Any] = {}
         self._responses_at = world.now
@@ -113,6 +115,9 @@ class VirtualCluster:
 
     def wait(self, seconds: float) -> None:
         self._repositories.advance()
+        while seconds > 1 and self.docker.advance():
+            self._world.run(1)
+            seconds -= 1
         self._world.run(seconds)
 
     def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result:
@@ -142,11 +147,13 @@ class VirtualCluster:
         return self._responses[path]
 
     def _fetch(self, path: str) -> Any:
-        try:
-            return DaemonClient(ENDPOINT, connect=self._connect).get(path)
-        except ApiError as error:
-            require(error.status == 404, "api-responds", error.message)
-            return None
+        """Bypass the CLI's client, which the checks do not test."""
+        head, _, body = self._daemon.respond(f"GET {path} HTTP/1.0\r\nHost: shoal\r\n\r\n".encode()).partition(
+            b"\r\n\r\n"
+        )
+        status = int(head.split()[1])
+        require(status in (200, 404), "api-responds", body)
+        return msgspec.json.decode(body) if status == 200 else None
 
     def find_prunable_volumes(self, names: set[str]) -> set[str]:
         """Send the query that a node sends before it prunes volumes."""

@@ -6,7 +6,20 @@ from functools import lru_cache, partial
 
 from msgspec.structs import replace
 
-from common.model import Config, Node, Secret, Service, Stack, Task, TaskState, TaskStatus, Volume, VolumePlacement
+from common.model import (
+    Config,
+    Node,
+    Secret,
+    Service,
+    SlotPin,
+    Stack,
+    Task,
+    TaskState,
+    TaskStatus,
+    Volume,
+    VolumePlacement,
+)
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeShutdown
 from common.model.task import NetworkUse
 from common.reasons import Reason
@@ -23,6 +36,7 @@ from manager.state.volume_restores import active_restores
 from manager.store.base import CommitEvent, DeleteObject, PutObject
 from tests.harness.store_invariants import find_transition_violations
 from tests.simulation.cluster import Simulation
+from tests.simulation.sequences import older_release
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import READY_TIMEOUT, STACKS, Container, parse_environment
 from tests.simulation.sequences.target import Outage, Violation
@@ -91,6 +105,11 @@ class RowVolume(SimulatedVolume):
     def write_rows(self, node: str, rows: frozenset[str]) -> None:
         self._rows.append(rows)
         self.data[node] = NodeData(self.placement.epoch, len(self._rows) - 1)
+
+    def copy_rows(self, node: str, rows: frozenset[str]) -> None:
+        """Fill the volume before it has a placement."""
+        self._rows.append(rows)
+        self.data[node] = NodeData(0, len(self._rows) - 1)
 
 
 class World(Simulation):
@@ -334,6 +353,21 @@ class World(Simulation):
             changes.append(PutObject(Transition(status).apply(task, self.now)))
         if changes:
             self.commit(*changes)
+
+    def set_release(self, id: str, *, is_older: bool, is_manager: bool = False) -> None:
+        """Change the node's feature gates and task statuses. The control loops are always those of this release."""
+        self.older_nodes = self.older_nodes | {id} if is_older else self.older_nodes - {id}
+        node = self.view.get(Node, id)
+        features = older_release.list_features() if is_older else SUPPORTED_FEATURES
+        engine = replace(node.description.engine, engine_version=older_release.VERSION if is_older else "")
+        description = replace(node.description, features=features, engine=engine)
+        spec = replace(node.spec, role="manager") if is_manager else node.spec
+        self.commit(PutObject(replace(node, description=description, spec=spec)))
+
+    def drop_newer_fields(self) -> None:
+        for kind in (Stack, Service, Task, VolumePlacement, SlotPin):
+            if changes := [PutObject(older_release.without_newer_fields(each)) for each in self.view.all(kind)]:
+                self.commit(*changes)
 
     def reboot(self, node: str, seconds: float) -> None:
         self.disconnect(node, seconds)

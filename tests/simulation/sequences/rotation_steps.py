@@ -1,0 +1,50 @@
+"""Checks that no rollback of code restores a value that was rotated later."""
+
+from tests.simulation.sequences.checks import RECOVERY_TIME, container_of, role_of
+from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.target import Target
+from tests.simulation.sequences.user import StackUser
+
+
+class RotationSteps:
+    def __init__(self, target: Target, user: StackUser) -> None:
+        self._target = target
+        self._user = user
+
+    def do_rotate(self, during: str, value: str) -> None:
+        """Apply a value during a "canary", during a "failure" or after a "success", and return to the earlier release."""
+        user = self._user
+        if during == "canary":
+            user.file = user.file.edit("canary", "yes").edit("replicas", "2")
+        if not user.file.is_guarded:
+            user.do_edit("rollout", "none")
+        user.do_heal()
+        earlier = user.file.container("web")
+        number = user.checks.revisions()[-1]["Number"]
+
+        user.do_edit("release", "next")
+        if during == "failure":
+            user.do_edit("fault", "web-crash")
+            user.do_interrupt("KILL", "0.2", "up")
+        elif during == "canary":
+            user.do_detach()
+        else:
+            user.do_up()
+        user.shoal("env", "set", f"STORED=rotated{value}", "--apply")
+
+        if during != "failure":
+            rejection = ("service", "rollback", f"{earlier.stack}_{earlier.name}")
+            result = user.shoal(*(rejection if during == "canary" else ("rollback", "--to", str(number))))
+            require(user.is_acceptable(result), "rollback-succeeds", result.output)
+            user.do_approve()
+        self._check_site(earlier.release, f"STORED=rotated{value}")
+
+    def _check_site(self, release: str, entry: str) -> None:
+        checks = self._user.checks
+
+        def has_kept_value() -> bool:
+            specs = [task["Spec"] for task in checks.running_tasks() if role_of(task["Spec"]) == "web"]
+            releases = {container_of(spec).release for spec in specs}
+            return releases == {release} and all(entry in spec["ContainerSpec"]["Env"] for spec in specs)
+
+        checks.eventually(has_kept_value, "rollback-keeps-rotation", RECOVERY_TIME)
