@@ -32,6 +32,9 @@ class AnyProjectWorld(World):
             self._containers[task.id] = blank._replace(stack="shop", role=role, fault=fault)
         return self._containers[task.id]
 
+    def _find_services(self, stack: str, role: str) -> list[Service]:
+        return []
+
     def _observe_service(self, service: Service, *, is_new: bool) -> None:
         """Only the sequence tester's own services describe their role, from which it predicts outages."""
 
