@@ -173,7 +173,8 @@ class _Generator:
         return steps.get(action, [action])
 
     def _import(self) -> list[str]:
-        fault = self._choose("none", self._choose_weighted(FAULTS))
+        faults = FAULTS | {"migrate-slow": 0}  # it exceeds `ready_timeout`, which limits an import's outage
+        fault = self._choose("none", self._choose_weighted(faults))
         signal = self._choose("none", "none", "INT", "KILL", "LEADER")
         return [f"edit fault {fault}", f"import {self._choose(0, 1, 2)} {signal} {self._choose(1, 4, 8, 20)}"]
 
