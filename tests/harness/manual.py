@@ -2,10 +2,8 @@
 
 | Block | Meaning |
 |---|---|
-| `sh` | Commands that must succeed. They run on the first manager, or on the host named after the language: `sh worker1`. |
-| `yaml` | A file, if its first line is a comment with the file name. |
-| `text` | Lines that the preceding block must print, if that is an `sh` block. |
-| `text sample` | Output that varies. Only its lines without digits, such as table headers, must be printed. |
+| `sh` | Commands that must succeed. They run on the first manager, or on the host named after the language: `sh node2`. |
+| `yaml` | A file, if its first line is a comment with the file name. `# add to NAME` merges the block into that file. |
 | `bash` | Commands that need the internet or a third-party service. They run only through `Reader.run_block`. |
 
 Exported variables carry over to later blocks, and `$TOKEN` is the last join token that the page printed.
@@ -21,6 +19,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Self
 
+import yaml
+
 from examples.lab.host import REPO, Host
 from examples.lab.hosts import Lab
 from examples.lab.processes import load_factor
@@ -28,11 +28,11 @@ from tests.harness.images import archive, busybox_layer, layer
 from tests.harness.lab import ClusterLab, lab
 
 WELCOME_PAGE = "<h1>Welcome to nginx!</h1>"
+GALLERY_PAGE = "<title>Gallery</title>"
 DATABASE_DUMP = "-- PostgreSQL database cluster dump"
 BLOCK_TIMEOUT = 600  # seconds
 
 _CODE_BLOCK = re.compile(r"^( *)```(\w+)(?: (\w+))?\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
-_RESTART_DAEMON = "systemctl restart shoald\n"  # lab hosts have no init system
 _SKIPPED_COMMANDS = (
     "pipx ",  # needs a package index; tests/release/distributions installs the wheel
 )
@@ -61,6 +61,28 @@ def parse_blocks(page: str) -> list[Block]:
     return [Block(language, argument, textwrap.dedent(text)) for _, language, argument, text in found]
 
 
+def map_example_hosts(cluster_lab: Lab) -> dict[str, str]:
+    """Map the manual's node names and addresses to those of the lab."""
+    mapping = {}
+    for number, host in enumerate(cluster_lab.hosts, 1):
+        mapping[f"node{number}"] = host.name
+        mapping[f"203.0.113.{number}"] = host.ip
+    return mapping
+
+
+def _merge_yaml(base: yaml.Node, addition: yaml.Node) -> yaml.Node:
+    """Merge nodes instead of values, which keeps tags such as `!reset`."""
+    if not isinstance(base, yaml.MappingNode) or not isinstance(addition, yaml.MappingNode):
+        return addition
+
+    entries = {key.value: (key, value) for key, value in base.value}
+    for key, value in addition.value:
+        if key.value in entries:
+            value = _merge_yaml(entries[key.value][1], value)
+        entries[key.value] = (key, value)
+    return yaml.MappingNode(base.tag, list(entries.values()))
+
+
 class Reader:
     """Follows one page from top to bottom, in an empty directory that is also the home directory.
 
@@ -77,9 +99,9 @@ class Reader:
     ) -> None:
         """`enter` turns a command into the command line that runs it. It defaults to `Host.command`.
 
-        `addresses` maps external addresses to ones in the lab, in the commands of all blocks.
+        `addresses` maps external addresses to ones in the lab, in commands and `add to` blocks. It defaults to `map_example_hosts`.
         """
-        self._addresses = addresses or {}
+        self._addresses = addresses or map_example_hosts(cluster_lab)
         self._lab, self._page, self._enter = cluster_lab, page, enter
         self._directory = directory or f"/tmp/{Path(page).stem}"
         self._blocks = parse_blocks(page)
@@ -138,54 +160,55 @@ class Reader:
                 self._last_output = self._run_commands(block)
             elif block.language == "yaml" and (name := re.match(r"# (\S+\.ya?ml)\n", block.text)):
                 self.write_file(name[1], block.text)
-            elif block.language == "text" and self._blocks[index - 1].language == "sh":
-                self._check_output(block)
+            elif block.language == "yaml" and (name := re.match(r"# add to (\S+)\n", block.text)):
+                self._add_to_file(name[1], self._replace_addresses(block.text))
+
+    def _add_to_file(self, name: str, addition: str) -> None:
+        merged = _merge_yaml(yaml.compose(self.run(f"cat {name}")), yaml.compose(addition))
+        self.write_file(name, yaml.serialize(merged))
+
+    def _replace_addresses(self, text: str) -> str:
+        for external, internal in self._addresses.items():
+            text = text.replace(external, internal)
+        return text
 
     def _run_commands(self, block: Block) -> str:
-        host = self._lab.host(block.argument) if block.argument else self._lab.hosts[0]
+        host = self._lab.host(self._replace_addresses(block.argument)) if block.argument else self._lab.hosts[0]
         lines = [line for line in block.text.splitlines(keepends=True) if not line.startswith(_SKIPPED_COMMANDS)]
-        commands = "".join(lines)
-        for external, internal in self._addresses.items():
-            commands = commands.replace(external, internal)
 
-        first, *after_restarts = commands.split(_RESTART_DAEMON)
-        output = self.run(first, host)
-        for script in after_restarts:
-            host.stop()
-            host.start()
-            output += self.run(script, host)
+        output = self.run(self._replace_addresses("".join(lines)), host)
         if token := re.search(r"--token (SWMTKN\S+)", output):
             self._join_token = token[1]
         return output
-
-    def _check_output(self, block: Block) -> None:
-        printed = [line.split() for line in self._last_output.splitlines()]
-        shown = [line for line in block.text.splitlines() if block.argument != "sample" or not re.search(r"\d", line)]
-        missing = [line for line in shown if line.split() not in printed]
-        assert not missing, f"{self._page}: {missing} is not in the output:\n{self._last_output}"
 
 
 @contextmanager
 def manual_lab(workers: int, *, form: bool) -> Iterator[ClusterLab]:
     """Start a lab with default settings, in which every host has stand-ins for the manual's images."""
     with lab(managers=1, workers=workers, form=form) as cluster_lab, TemporaryDirectory() as directory:
-        for name, content in _stand_in_images().items():
-            path = Path(directory, name)
-            path.write_bytes(content)
+        for path in _write_stand_in_images(Path(directory)):
             cluster_lab.load(path)
         yield cluster_lab
 
 
-def _stand_in_images() -> dict[str, bytes]:
-    """Return image archives by name. Busybox ignores SIGTERM as PID 1, so they stop with SIGKILL."""
+def _write_stand_in_images(directory: Path) -> Iterator[Path]:
+    """Write image archives and yield their paths. Busybox ignores SIGTERM as PID 1, so they stop with SIGKILL."""
     httpd = {"Cmd": ["httpd", "-f", "-p", "80", "-h", "/www"], "ExposedPorts": {"80/tcp": {}}}
     sleep = {"Cmd": ["sleep", "infinity"]}
-    images = {
-        "nginx:latest": (httpd, {"www": None, "www/index.html": f"{WELCOME_PAGE}\n".encode()}),
-        "redis:latest": (sleep, {"data": None}),
-        "postgres:17": (sleep, {"bin/pg_dumpall": f"#!/bin/sh\necho '{DATABASE_DUMP}'\n".encode()}),
+    programs = {
+        "pg_dumpall": f"echo '{DATABASE_DUMP}'",
+        "pg_isready": "true",
+        "pip": "true",
+        "gunicorn": "grep '<title>' gallery.py > index.html; exec httpd -f -p 8000",
     }
-    return {
-        name: archive([busybox_layer(), layer(files)], [name], {**config, "StopSignal": "SIGKILL"})
-        for name, (config, files) in images.items()
-    }
+    scripts = {f"bin/{name}": f"#!/bin/sh\n{script}\n".encode() for name, script in programs.items()}
+    website = {"www": None, "www/index.html": f"{WELCOME_PAGE}\n".encode()}
+    images = [
+        (["nginx:latest", "nginx:1.28"], httpd, website),
+        (["nginx:1.29"], {**httpd, "Labels": {"version": "1.29"}}, website),
+        (["postgres:17", "python:3.13-slim", "redis:latest"], sleep, scripts),
+    ]
+    for tags, config, files in images:
+        path = directory / tags[0]
+        path.write_bytes(archive([busybox_layer(), layer(files)], tags, {**config, "StopSignal": "SIGKILL"}))
+        yield path

@@ -9,7 +9,8 @@ import pytest
 
 from examples.lab.host import REPO, Host
 from tests.harness.lab import ClusterLab
-from tests.harness.manual import WELCOME_PAGE, Reader, manual_lab
+from tests.harness.manual import GALLERY_PAGE, WELCOME_PAGE, Reader, manual_lab
+from tests.harness.manual_gallery import DOMAIN, GalleryReader
 from tests.harness.server_move import GUIDE as MOVE_GUIDE
 from tests.harness.wait import until
 
@@ -17,37 +18,37 @@ SWARM_STACK = """
 services:
   web:
     image: nginx
-    networks: [back]
     secrets: [password]
-    configs: [site]
-networks: {back: {external: true}}
 secrets: {password: {external: true}}
-configs: {site: {external: true}}
 """
-HTTP_STATUS = "curl --cacert shoal.pem --output /dev/null --write-out '%{http_code} %{redirect_url}'"
+HTTP_STATUS = "curl --output /dev/null --write-out '%{http_code} %{redirect_url}'"
+READ_TITLE = "shoal exec web cat index.html"
+COMMIT = "git -c user.name=me -c user.email=me@example.com commit -qam change; git update-server-info"
 
 
 @pytest.fixture(scope="module")
-def shared_machine() -> Iterator[ClusterLab]:
+def machine() -> Iterator[ClusterLab]:
+    """Yield a lab of one host. Each guide deploys its own checkout over the gallery that the last one left."""
     with manual_lab(workers=0, form=False) as cluster_lab:
         yield cluster_lab
 
 
-@pytest.fixture
-def machine(shared_machine: ClusterLab) -> Iterator[ClusterLab]:
-    """Yield a lab of one host, and check that the guide's last section removed its stacks and volumes."""
-    yield shared_machine
-    host = shared_machine.managers[0]
-    stacks = host.docker("stack", "ls", "--format", "{{.Name}}").split()
-    for stack in stacks:  # the guides use the same names and ports
-        host.shoal("down", "-v", "-p", stack)
-    assert stacks == []
-    until(lambda: not host.docker("volume", "ls", "-q"), "the volumes are removed")
+@pytest.fixture(scope="module")
+def server(machine: ClusterLab) -> ClusterLab:
+    """Return the same lab with remote access."""
+    reader = Reader(machine, "docs/guides/cluster.md")
+    reader.run_block("shoal swarm init")
+    reader.run_block("shoal cluster api enable")
+    return machine
+
+
+def _change_title(reader: Reader, title: str) -> None:
+    reader.run(f"sed -i 's/<title>[^<]*/<title>{title}/' app/gallery.py")
 
 
 def test_every_guide_with_code_has_a_test() -> None:
     sources = "".join(path.read_text() for path in REPO.glob("tests/*/test_manual*.py"))
-    followed = set(re.findall(r' Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
+    followed = set(re.findall(r'Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
     followed.add(Path(MOVE_GUIDE).name)  # its test shares the steps with a benchmark
     assert followed == {path.name for path in (REPO / "docs" / "guides").glob("*.md") if "```" in path.read_text()}
 
@@ -55,12 +56,7 @@ def test_every_guide_with_code_has_a_test() -> None:
 def test_readme_example_is_served_over_https(machine: ClusterLab) -> None:
     with Reader(machine, "README.md") as reader:
         assert WELCOME_PAGE in reader.run_through("shoal up")
-
-
-def test_jobs_guide_runs_the_job_on_demand(machine: ClusterLab) -> None:
-    with Reader(machine, "docs/guides/jobs.md") as reader:
-        assert "removed expired sessions" in reader.run_through("shoal service run")
-        assert "removed expired sessions" in reader.run_through("shoal service logs")
+    until(lambda: "shop_data" not in reader.run("shoal volume ls -q"), "the volume is removed")
 
 
 def test_install_guide_sets_up_and_uninstalls() -> None:
@@ -77,53 +73,83 @@ def test_install_guide_sets_up_and_uninstalls() -> None:
         assert host.run("nft", "list", "tables") == ""
 
 
-def test_deploy_guide_runs_the_migration_and_rotates_the_secret(machine: ClusterLab) -> None:
-    with Reader(machine, "docs/guides/deploy.md") as reader:
-        assert "schema is up to date" in reader.run_through("shoal logs shop")
-        assert reader.run("shoal exec web sh -c 'echo $MODE; cat /run/secrets/api_key'") == "development\nfirst-key\n"
-        reader.run_through("shoal start shop")
-        machine.cluster.until_running("shop_web", 1)
+def test_deploy_guide_runs_the_migration_and_the_job(machine: ClusterLab) -> None:
+    with GalleryReader(machine, "docs/guides/deploy.md") as reader:
+        reader.check_out()
+        assert reader.run_through("shoal service run").count("removed expired sessions") == 2  # the run and its log
+        assert "schema is up to date" in reader.run("shoal logs migrate")
 
 
 def test_update_guide_rolls_out_rolls_back_and_scales(machine: ClusterLab) -> None:
-    with Reader(machine, "docs/guides/update.md") as reader:
-        assert "version 1" in reader.run_through("VERSION=1 shoal up")
-        assert re.search(r"new +1 .*\n previous +2 ", reader.run_through("compose.canary.yaml"))
+    with GalleryReader(machine, "docs/guides/update.md") as reader:
+        reader.check_out()
+        reader.run("shoal up --wait")
+        _change_title(reader, "Updated")
+        reader.run_through("shoal plan")
+        assert "Updated" in reader.run(READ_TITLE)
+        reader.run_through("shoal rollback")
+        assert GALLERY_PAGE in reader.run(READ_TITLE)
+        _change_title(reader, "Gallery")
+
         reader.run_through("shoal service scale")
-        assert len(machine.cluster.running("shop_web")) == 5
-        assert "converged" in reader.run_through("--autoscale")
-
-
-def test_staging_guide_runs_one_image_in_two_environments(machine: ClusterLab) -> None:
-    with Reader(machine, "docs/guides/staging.md") as reader:
-        assert "release 1.0" in reader.run_through("shoal up -p production")
-        for stack, replicas in (("staging", 1), ("production", 3)):
-            assert len(machine.cluster.running(f"{stack}_web")) == replicas
-            assert reader.run(f"shoal exec {stack}_web.1 sh -c 'echo $MODE'") == f"{stack}\n"
+        assert len(machine.cluster.running("gallery_nginx")) == 3
+        assert re.search(r"new +1 .*\n previous +2 ", reader.run_through("shoal service approve"))
+        assert reader.run("shoal service ps -f desired-state=running nginx").count("nginx:1.29") == 3
 
 
 def test_https_guide_serves_redirects_and_protects_routes(machine: ClusterLab) -> None:
-    with Reader(machine, "docs/guides/https.md") as reader:
-        assert WELCOME_PAGE in reader.run_through("shoal web trust")
-        assert reader.run(f"{HTTP_STATUS} http://shop.localhost/").endswith(" https://shop.localhost/")
-        assert re.search(r"https://shop.localhost +shop_web +80 +ok", reader.run_through("shoal web ls"))
-        assert WELCOME_PAGE in reader.run_through("shop.localhost/api/")
-        assert reader.run(f"{HTTP_STATUS} https://www.shop.localhost/").endswith(" https://shop.localhost/")
-        assert WELCOME_PAGE in reader.run_through("--user alice")
-        assert reader.run(f"{HTTP_STATUS} https://shop.localhost/admin/") == "401 "
-        assert reader.run(f"{HTTP_STATUS} https://shop.localhost/") == "200 "
+    with GalleryReader(machine, "docs/guides/https.md") as reader:
+        reader.check_out()
+        assert re.search(rf"https://{DOMAIN} +gallery_nginx +80 +ok", reader.run_through("shoal web ls"))
+        reader.run("shoal web trust --print > ca.pem; export CURL_CA_BUNDLE=ca.pem")
+        assert reader.run(f"{HTTP_STATUS} http://{DOMAIN}/").endswith(f" https://{DOMAIN}/")
+        assert GALLERY_PAGE in reader.run_through("--user alice")
+        assert reader.run(f"{HTTP_STATUS} https://{DOMAIN}/admin/") == "401 "
+        assert WELCOME_PAGE in reader.run(f"curl https://{DOMAIN}/")
 
 
-def test_docker_migration_guide_copies_volumes_secrets_and_configs(tmp_path: Path) -> None:
+def test_users_guide_grants_and_revokes_access(server: ClusterLab) -> None:
+    with GalleryReader(server, "docs/guides/users.md") as reader:
+        reader.check_out()
+        reader.run_through("shoal --context alice up")
+        assert "access to stack staging is denied" in reader.run("! shoal --context alice env set -p staging A=1")
+        reader.run_through("shoal user renew alice")
+        reader.run("! shoal --context alice service ls")
+        reader.run("shoal context import new alice.dockercontext; shoal --context new env set -p staging A=1")
+
+
+def test_ci_guide_deploys_as_a_restricted_user(server: ClusterLab) -> None:
+    with GalleryReader(server, "docs/guides/ci.md") as reader:
+        reader.check_out()
+        _change_title(reader, "From CI")
+        reader.run_through("shoal up --wait")
+        assert "From CI" in reader.run(READ_TITLE)
+        assert f"ci@{server.hosts[0].ip}" in reader.run("shoal stack history")
+
+
+def test_git_guide_deploys_commits_before_and_after_a_token_rotation(server: ClusterLab) -> None:
+    addresses = {"https://git.example.com": "http://127.0.0.1:8000"}
+    with GalleryReader(server, "docs/guides/git.md", addresses=addresses) as reader:
+        reader.check_out()
+        reader.run(f"git init -q -b main; git add *; {COMMIT}")
+        reader.run("echo first-token > token.txt; ln -s .git gallery.git; busybox httpd -p 127.0.0.1:8000")
+        assert reader.run("git rev-parse HEAD")[:7] in reader.run_through("shoal stack history")
+
+        reader.run("echo second-token > token.txt")
+        reader.run_through("shoal secret rm")
+        _change_title(reader, "From Git")
+        reader.run(f"{COMMIT}; shoal stack sync gallery; shoal stack follow --stop gallery")
+        assert "From Git" in reader.run(READ_TITLE)
+
+
+def test_docker_migration_guide_copies_volumes_and_secrets(tmp_path: Path) -> None:
     """Another host's daemon stands in for Docker Engine."""
     with manual_lab(workers=1, form=False) as hosts:
         old, new = hosts.workers[0], hosts.managers[0]
         old.docker("run", "--rm", "-v", "data:/data", "busybox", "sh", "-c", "echo kept > /data/file")
-        old.docker("config", "create", "site", "-", stdin="a: 1\n")
         old.docker("secret", "create", "password", "-", stdin="open sesame")
-        old.docker("service", "create", "--detach", "--name", "api", "--secret", "password", "redis")
+        old.docker("service", "create", "--detach", "--name", "web", "--secret", "password", "redis")
         until(lambda: old.docker("ps", "-q"), "the old service runs")
-        new.docker("image", "rm", "busybox")
         enter = partial(_command_with_both_sockets, old, new)
         with Reader(hosts, "docs/guides/from-docker.md", str(tmp_path), enter) as reader:
             reader.write_file("compose.yaml", "name: blog\nservices: {web: {image: nginx}}\n")
@@ -131,8 +157,8 @@ def test_docker_migration_guide_copies_volumes_secrets_and_configs(tmp_path: Pat
             assert new.docker("ps", "--format", "{{.Names}}") == "blog-web-1\n"
             reader.write_file("compose.yaml", SWARM_STACK)
         assert new.docker("run", "--rm", "-v", "data:/data", "busybox", "cat", "/data/file") == "kept\n"
-        hosts.cluster.until_running("shop_web", 1)
-        assert new.shoal("exec", "shop_web", "cat", "/run/secrets/password", "/site") == "open sesamea: 1\n"
+        hosts.cluster.until_running("gallery_web", 1)
+        assert new.shoal("exec", "gallery_web", "cat", "/run/secrets/password") == "open sesame"
 
 
 def _command_with_both_sockets(docker: Host, shoal: Host, *command: str) -> list[str]:

@@ -15,7 +15,10 @@ def test_vpn_guide_connects_workers_behind_nat() -> None:
         first, second = hosts.workers
         for host in hosts.workers:
             host.put_behind_nat("home")
-        keys = [f"{h.name.upper()}_KEY={reader.run_block('wg genkey', host=h).strip()}" for h in hosts.hosts]
+        keys = [
+            f"NODE{number}_KEY={reader.run_block('wg genkey', host=host).strip()}"
+            for number, host in enumerate(hosts.hosts, 1)
+        ]
         for host in hosts.hosts:
             reader.run(f"export {' '.join(keys)}", host)
         reader.run_through("wg-quick up")
@@ -24,7 +27,7 @@ def test_vpn_guide_connects_workers_behind_nat() -> None:
         for host in hosts.hosts:
             reader.run(f"ip link set wg0 mtu {TAILSCALE_MTU}; unset TOKEN", host)  # an empty token would carry over
         reader.run_through("swarm join")
-        reader.run_through("swarm join")
+        reader.run_block("swarm join", host=second)
         hosts.cluster.until_ready()
 
         hosts.cluster.ask("network", "create", "-d", "overlay", "app")

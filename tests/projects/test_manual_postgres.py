@@ -1,4 +1,4 @@
-"""Follows the PostgreSQL guide with two real major versions."""
+"""Follows the staging and PostgreSQL guides with two real major versions."""
 
 import pytest
 
@@ -27,7 +27,7 @@ def test_data_survives_a_copy_to_staging_a_new_password_and_a_major_upgrade() ->
         directory = Checkout(servers, "gallery").directory
         gallery = Gallery(servers)
         hosts = servers.lab
-        with Reader(hosts, "docs/guides/postgres.md", str(directory), servers.laptop.command) as reader:
+        with Reader(hosts, "docs/guides/staging.md", str(directory), servers.laptop.command) as reader:
             reader.run(f"shoal cluster create --yes root@{servers.hosts[0].ip}{SETUP}")
             gallery.upload("first")
 
@@ -38,6 +38,7 @@ def test_data_survives_a_copy_to_staging_a_new_password_and_a_major_upgrade() ->
             gallery.assert_intact()
             reader.run("shoal down -p staging")
 
+        with Reader(hosts, "docs/guides/postgres.md", str(directory), servers.laptop.command) as reader:
             reader.run("echo 'LABEL release=2' >> app/Dockerfile; shoal up --wait")
             assert "failed" not in reader.run(OLD_LOGIN)
             reader.run_through("ALTER ROLE")
