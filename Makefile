@@ -16,7 +16,7 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 QUICK_SUITES := smoke lint simulation unit
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
-.PHONY: setup update-constraints demo demo-single dashboard lab lab-vms lint unit compiled
+.PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
 .PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
@@ -41,6 +41,14 @@ demo-single:
 dashboard:
 	@packaging/dashboard
 
+# Builds the manual as a site, and fails on broken links and anchors.
+docs: setup
+	[ -x .venv/docs/bin/pip ] || $(PY) -m venv .venv/docs
+	$(CONSTRAINTS) .venv/docs/bin/pip install --quiet --disable-pip-version-check zensical
+	$(PY) -m docs.stage_site
+	.venv/docs/bin/zensical build --strict --config-file build/docs/mkdocs.yml
+	@echo "To read it, run: python3 -m http.server --bind 127.0.0.1 --directory build/docs/site"
+
 lab: setup
 	@examples/lab/lab up
 
@@ -60,7 +68,7 @@ test: setup
 
 # Everything that CI runs.
 test-all: test test-remainder
-test-remainder: test-integration test-dashboard test-wheel test-vm-smoke
+test-remainder: docs test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
 test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms

@@ -104,7 +104,6 @@ def pages() -> dict[str, str]:
         "renamed.md": RENAMED_INTRO + "".join(_format_renamed_rows()),
         "x-shoal.schema.json": render_schema(),
         "settings.md": SETTINGS_INTRO + "".join(_format_setting_rows()),
-        "commands.md": _format_commands_page(),
     }
 
 
@@ -193,7 +192,8 @@ def _link(title: str) -> str:
     return f"[{title.removeprefix('shoal ')}](#{title.replace(' ', '-')})"
 
 
-def _format_commands_page() -> str:
+def format_commands_page() -> str:
+    """Return the command reference. It repeats `--help`, so only the site has it."""
     groups = [f"shoal {name}" for name, entry in ROOT.items() if not isinstance(entry.target, str)]
     output_flags = [flag for flag in _list_flags(load_command(ROOT["ps"])) if flag.name in OUTPUT_FLAGS]
     parts = [

@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-integration, test-dashboard, test-wheel, test-vm-smoke]
+        target: [test, docs, test-integration, test-dashboard, test-wheel, test-vm-smoke]
         debian: [bookworm] # Python 3.11
         include:
           - target: test

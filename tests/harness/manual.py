@@ -155,7 +155,7 @@ class Reader:
 
     def _run_until(self, end: int) -> None:
         start, self._position = self._position, end
-        for index, block in enumerate(self._blocks[start:end], start):
+        for block in self._blocks[start:end]:
             if block.language == "sh":
                 self._last_output = self._run_commands(block)
             elif block.language == "yaml" and (name := re.match(r"# (\S+\.ya?ml)\n", block.text)):

@@ -1,7 +1,6 @@
 """Checks that the manual's links resolve, its generated pages are up to date, and every page is reachable from the README."""
 
 import re
-import runpy
 import unicodedata
 from collections.abc import Iterator, Mapping
 from functools import cache
@@ -13,6 +12,8 @@ import pytest
 
 from cli.catalog import ROOT, CommandEntry, load_command
 from cli.main import shoal
+from docs.generate import format_commands_page, pages
+from docs.stage_site import find_linked_files
 from shoal.settings import build_parser
 
 REPO = Path(__file__).parents[3]
@@ -51,17 +52,18 @@ def test_every_link_resolves(page: Path) -> None:
 
 
 def test_every_page_is_reachable_from_the_readme() -> None:
-    found, rest = set(), [REPO / "README.md"]
-    while rest:
-        page = rest.pop()
-        if page not in found and page.suffix == ".md":
-            found.add(page)
-            rest += [target for target, _ in _links(page)]
-    assert set(PAGES) - found == set()
+    assert set(PAGES) - {REPO / name for name in find_linked_files()} == set()
+
+
+def test_every_page_of_the_manual_is_in_the_index() -> None:
+    """The index is also the site's navigation."""
+    index = REPO / "docs" / "README.md"
+    manual = {page for page in REPO.glob("docs/**/*.md") if page.parent.name != "internals"}
+    assert manual - {target for target, _ in _links(index)} == {index}
 
 
 def test_generated_pages_are_up_to_date() -> None:
-    for name, text in runpy.run_path(str(REPO / "docs" / "generate.py"))["pages"]().items():
+    for name, text in pages().items():
         assert (REPO / "docs" / "reference" / name).read_text() == text, f"{name}: run python docs/generate.py"
 
 
@@ -77,7 +79,8 @@ def test_troubleshooting_messages_exist_in_the_code() -> None:
 
 
 def test_every_flag_and_setting_is_documented() -> None:
-    commands, settings = ((REPO / "docs" / "reference" / name).read_text() for name in ("commands.md", "settings.md"))
+    commands = format_commands_page()
+    settings = (REPO / "docs" / "reference" / "settings.md").read_text()
     assert [flag for flag in re.findall(r"--[a-z0-9-]+", build_parser().format_help()) if flag not in settings] == []
     sections = dict(re.findall(r"^###? (.+)\n((?:(?!^##).*\n)*)", commands, re.MULTILINE))
     for path, command in [("shoal", shoal), *_commands(ROOT, "shoal")]:
