@@ -13,4 +13,4 @@ markdown_extensions:
   - tables
   - toc: {permalink: true}
   - pymdownx.highlight
-  - pymdownx.superfences
+  - pymdownx.superfences: {relaxed_headers: true} # a block can name a host after its language

@@ -19,6 +19,7 @@ COMMANDS = "docs/reference/commands.md"
 
 _LINK = re.compile(r"\[([^\[\]]*)\]\((?!https?://)([^)#\s]+)[^)\s]*\)")
 _CODE_BLOCK = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
+_TABLE_ROW = re.compile(r"^\|.*", re.MULTILINE)
 _EXCLUDE_FROM_SEARCH = "---\nsearch:\n  exclude: true\n---\n"
 
 
@@ -52,6 +53,18 @@ def build_navigation() -> list[dict[str, object]]:
     return [*navigation, {"All commands": COMMANDS}]
 
 
+def prepare_page(page: str) -> str:
+    text = _TABLE_ROW.sub(_unescape_pipes_in_code, (REPO / page).read_text())
+    if page == INDEX or page.startswith("docs/internals/"):
+        return _EXCLUDE_FROM_SEARCH + text
+    return text
+
+
+def _unescape_pipes_in_code(row: re.Match[str]) -> str:
+    """GitHub needs these backslashes in a table, but Python-Markdown would show them."""
+    return re.sub(r"`[^`]+`", lambda code: code[0].replace("\\|", "|"), row[0])
+
+
 def stage_site() -> None:
     config = yaml.safe_load((REPO / "docs" / "site.yaml").read_text())
     source = BUILD / config["docs_dir"]
@@ -60,9 +73,10 @@ def stage_site() -> None:
     for name in find_linked_files():
         copy = source / name
         copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(REPO / name, copy)
-    for page in [source / INDEX, *source.glob("docs/internals/*.md")]:
-        page.write_text(_EXCLUDE_FROM_SEARCH + page.read_text())
+        if name.endswith(".md"):
+            copy.write_text(prepare_page(name))
+        else:
+            shutil.copyfile(REPO / name, copy)
 
     (source / COMMANDS).write_text(format_commands_page())
     (BUILD / "mkdocs.yml").write_text(yaml.safe_dump({**config, "nav": build_navigation()}))
