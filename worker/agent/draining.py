@@ -66,27 +66,42 @@ async def wait_for_requests(
 async def wait_for_backend_requests(host: TaskContainerHost, task: Task, limit: float) -> None:
     """Wait until a backend has responded to its clients, for at most `limit` seconds.
 
-    A proxy's pooled connections stay open, so their traffic decides. Under steady traffic they never become idle. After half of the
-    time, they are closed between two requests, which sends the proxy to another task.
+    A proxy's pooled connections stay open, so their traffic decides. If they keep bringing new requests, each is closed between two
+    requests, which sends the proxy to another task. That includes the pool's spare connections, which the proxy would use next.
     """
     clock = asyncio.get_running_loop().time
-    started_at = clock()
+    closes_from = clock() + MIN_IDLE_TIME
+    is_pool_in_use = False
 
-    def is_active(connection: ConnectionActivity) -> bool:
-        is_recent = connection.idle_time < MIN_IDLE_TIME
-        return connection.local_port in task.backend_ports and (connection.owes_response or is_recent)
-
-    def is_between_requests(connection: ConnectionActivity) -> bool:
-        was_reused = connection.request_age < MIN_IDLE_TIME
-        has_responded = not connection.owes_response and connection.idle_time >= MIN_PAUSE_BETWEEN_REQUESTS
-        return connection.local_port in task.backend_ports and was_reused and has_responded
+    def can_close(connection: ConnectionActivity) -> bool:
+        return connection.local_port in task.backend_ports and _is_between_requests(connection)
 
     with suppress(TimeoutError, OSError):  # the container may have exited
         async with asyncio.timeout(limit):
-            while any(map(is_active, await host.list_connection_activity(task.id))):
-                if clock() - started_at >= max(limit / 2, MIN_IDLE_TIME):
-                    await host.abort_connections(task.id, is_between_requests)
+            while True:
+                activity = await host.list_connection_activity(task.id)
+                connections = [each for each in activity if each.local_port in task.backend_ports]
+                is_pool_in_use |= clock() >= closes_from and any(map(_has_recent_request, connections))
+                if is_pool_in_use:
+                    await host.abort_connections(task.id, can_close)
+                if all(map(_is_idle, connections)):
+                    return
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
+
+
+def _is_idle(connection: ConnectionActivity) -> bool:
+    return not connection.owes_response and connection.idle_time >= MIN_IDLE_TIME
+
+
+def _has_recent_request(connection: ConnectionActivity) -> bool:
+    return connection.request_age < MIN_IDLE_TIME
+
+
+def _is_between_requests(connection: ConnectionActivity) -> bool:
+    if connection.owes_response or not _has_recent_request(connection):
+        return _is_idle(connection)
+    # Equal times can mean that the next request followed the response within one clock tick.
+    return connection.request_age > connection.idle_time >= MIN_PAUSE_BETWEEN_REQUESTS
 
 
 class ConnectionDrainer:

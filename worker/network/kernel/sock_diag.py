@@ -6,6 +6,7 @@ import errno
 import socket
 import struct
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -90,7 +91,13 @@ def list_connection_activity() -> list[ConnectionActivity]:
 def abort_connections(selects: ConnectionFilter) -> None:
     """Abort the selected connections in the calling thread's namespace."""
     payloads = _dump_with_info(_ESTABLISHED_MASK)
-    abort_sockets(_parse_socket(payload) for payload in payloads if selects(_parse_activity(payload)))
+    candidates = [_parse_socket(payload) for payload in payloads if selects(_parse_activity(payload))]
+    with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
+        for entry in candidates:  # checked again, because data may have arrived during the dump
+            request = _REQUEST.pack(entry.family, socket.IPPROTO_TCP, 1 << (_INFO - 1), _ESTABLISHED_MASK, entry.id)
+            with suppress(OSError):  # it has been closed
+                if selects(_parse_activity(sock.get(NetlinkMessage(_LIST, request)))):
+                    _destroy_sockets(sock, [(entry.family, entry.id)])
 
 
 def _dump_with_info(states: int) -> Iterator[bytes]:

@@ -24,6 +24,7 @@ CONNECTIONS = {  # the connection after some seconds, when the wait ends, and wh
     "slow request": (lambda at: ConnectionActivity(9000, at < 6, max(at - 6, 0), at), 8, False),
     "stream": (lambda at: ConnectionActivity(9000, False, 0.5, at), 10, False),
     "busy pool": (lambda at: ConnectionActivity(9000, at < 7, 0.05, 0.15), 7, True),
+    "request right after a response": (lambda at: ConnectionActivity(9000, False, 0.05, 0.05), 10, False),
 }
 
 
@@ -51,6 +52,17 @@ def test_stopping_backend_waits_for_responses_and_closes_only_between_requests(n
         assert (round(clock() - start), host.has_aborted) == (duration, is_aborted)
 
     virtual_time.run(scenario)
+
+
+def test_spare_connections_close_with_the_busy_one() -> None:
+    pool = [ConnectionActivity(9000, False, 0.05, 0.15), ConnectionActivity(9000, False, 30, 30)]
+
+    async def abort_connections(task_id: str, selects: ConnectionFilter) -> None:
+        pool[:] = [each for each in pool if not selects(each)]
+
+    host = Mock(list_connection_activity=AsyncMock(return_value=pool), abort_connections=abort_connections)
+    virtual_time.run(lambda _: wait_for_backend_requests(host, Task(id="t1", backend_ports=(9000,)), limit=10))
+    assert not pool
 
 
 def test_watcher_reports_lookups_and_reachable_ports_and_slows_down() -> None:
