@@ -24,7 +24,6 @@ from manager.api.base import Endpoints
 from manager.api.summaries import (
     ObjectSummary,
     ServiceSummary,
-    stack_name_of,
     summarize_node,
     summarize_service,
     summarize_stack,
@@ -33,6 +32,7 @@ from manager.api.summaries import (
 from manager.api.task_messages import start_wait_reason, task_status_message
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.health import HEALTHY
+from manager.state.lookup import stack_name_of
 from manager.state.scoped_view import StackScopedView, event_for_caller, event_for_stacks
 from manager.state.volume_losses import list_set_aside_volumes
 from manager.state.volumes import task_mounts_volume

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
+from typing import Any
 
 from common.model import (
     Node,
@@ -28,7 +29,7 @@ from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 
 Subject = Service | Stack | VolumePlacement | Node
-SUBJECT_CLASSES: tuple[type[Subject], ...] = (Service, Stack, VolumePlacement, Node)
+SUBJECT_CLASSES: tuple[type[Any], ...] = (Service, Stack, VolumePlacement, Node)
 
 
 class Finder:

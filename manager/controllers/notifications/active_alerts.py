@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator
 from itertools import chain, islice
+from typing import Any
 
 from common.model import Alert, Node, Service, Task, VolumePlacement
 from common.protocol import wire
@@ -30,7 +31,7 @@ MAX_CONCURRENT_NODES = 4
 BATCH_SIZE = 500  # subjects checked per poll, at most
 SWEEP_SIZE = 5  # unchanged subjects checked per poll
 
-SubjectKey = tuple[type[Subject], str]  # the class and the ID
+SubjectKey = tuple[type[Any], str]  # the class and the ID
 
 
 class AlertTracker:
