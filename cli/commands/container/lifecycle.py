@@ -18,9 +18,9 @@ from cli.names.actions import kill_tasks, restart_services_in_order, stop_servic
 from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import run_on_container_or_services, running_tasks, task_container_id
 from cli.names.services import Service, ServiceOrStackMatch
-from cli.names.stack_arguments import project_targets_argument, targets_argument
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
+from cli.stack.arguments import project_targets_argument, targets_argument
 from cli.stack.undeployed_files import warn_about_undeployed_files
 
 _signal_option = click.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")

@@ -16,12 +16,12 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
 from cli.names.containers import run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch
-from cli.names.stack_arguments import targets_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
 from cli.show.ports import format_container_ports
 from cli.show.units import ellipsize, format_age, format_rfc3339, short_id
+from cli.stack.arguments import targets_argument
 from common.text.sizes import format_size
 
 MINOR_CONTAINER_COLUMNS = ("Command", "RunningFor", "Image")

@@ -12,11 +12,11 @@ from cli.flags.command import ShoalCommand
 from cli.names.actions import start_services_and_wait
 from cli.names.containers import run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch, resolve_service_or_stack
-from cli.names.stack_arguments import project_targets_argument
 from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.arguments import project_targets_argument
 from cli.terminal.attached import AttachOptions
 from cli.terminal.tty import check_stdin_is_tty
 

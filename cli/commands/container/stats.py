@@ -16,11 +16,11 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.flags.types import TIMESTAMP
 from cli.names.containers import resolve_container_ids, resolve_services
-from cli.names.stack_arguments import targets_argument
 from cli.session import CliSession
 from cli.show import history
 from cli.show.listing import print_list
 from cli.show.usage import ContainerUsage, raw_usage_fields, stats_columns, usage_from_stats
+from cli.stack.arguments import targets_argument
 
 REFRESH_INTERVAL = 1.0  # seconds
 DEFAULT_COLUMNS = ["ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs"]

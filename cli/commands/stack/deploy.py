@@ -13,10 +13,10 @@ from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import no_progress_option
-from cli.names.stack_arguments import stack_argument
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.stack.arguments import stack_argument
 from cli.stack.current import load_current_project, require_current_project
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan, print_plan_notes

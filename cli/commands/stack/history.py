@@ -15,11 +15,11 @@ from cli.flags.field import option_group
 from cli.flags.shared import list_format_option, no_trunc_option
 from cli.flags.usage import warn_ignored
 from cli.follow.sync import builds_api_path, describe_build_outcome
-from cli.names.stack_arguments import stack_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.revision_source import abbreviate_source
 from cli.show.units import format_timestamp_age
+from cli.stack.arguments import stack_argument
 from cli.stack.request import stack_api_path
 
 Entry = dict[str, Any]

@@ -15,9 +15,9 @@ from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
-from cli.names.stack_arguments import stack_argument
 from cli.session import CliSession
 from cli.show.logs import stream_logs
+from cli.stack.arguments import stack_argument
 from cli.stack.logs import ComposeLogPrefixer
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL

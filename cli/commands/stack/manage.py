@@ -14,10 +14,10 @@ from cli.commands.service.ls import print_services
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, quiet_option, task_list_options
 from cli.names.arguments import names_argument
-from cli.names.stack_arguments import stack_argument, stack_name_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
+from cli.stack.arguments import stack_argument, stack_name_option
 from cli.stack.plan import Step
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL

@@ -14,12 +14,12 @@ from cli.commands.stack.up import wait_for_stack
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument, names_argument
-from cli.names.stack_arguments import stack_name_option
 from cli.service.restored_values import confirm_restored_values
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
+from cli.stack.arguments import stack_name_option
 from cli.stack.current import require_current_project
 from cli.stack.options import project_options
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes

@@ -9,10 +9,10 @@ from cli.api.errors import CliError
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.follow.sync import describe_build_outcome, plan_for_revision, request_poll, wait_for_build
-from cli.names.stack_arguments import stack_argument
 from cli.session import CliSession
 from cli.show.revision_source import abbreviate_source, describe_source
 from cli.show.status_area import StatusLines
+from cli.stack.arguments import stack_argument
 from cli.stack.plan import print_plan_notes
 
 
