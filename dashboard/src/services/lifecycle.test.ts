@@ -3,7 +3,8 @@ import { ApiError, getJson, sendJson } from "../api";
 import type { Service } from "../state";
 import { startServices, stopServices } from "./lifecycle";
 
-vi.mock("../api", () => ({ ApiError: class extends Error {}, getJson: vi.fn(), sendJson: vi.fn() }));
+vi.mock("../token", () => ({ authorizationHeader: () => "" }));
+vi.mock("../api", async (original) => ({ ...(await original<object>()), getJson: vi.fn(), sendJson: vi.fn() }));
 
 const services = [{ id: "web" }, { id: "run" }, { id: "deleted" }] as Service[];
 
