@@ -38,9 +38,6 @@ class AnyProjectWorld(World):
     def _observe_service(self, service: Service, *, is_new: bool) -> None:
         """Only the sequence tester's own services describe their role, from which it predicts outages."""
 
-    def _find_services(self, stack: str, role: str) -> list[Service]:
-        return []
-
 
 class Checkout:
     def __init__(self, cluster: VirtualCluster, directory: Path) -> None:
