@@ -13,11 +13,11 @@ from common.model import (
     NodeDescription,
     NodeSpec,
     NodeStatus,
-    Receiver,
-    ReceiverSpec,
     RegistryContent,
     Service,
     ServiceSpec,
+    StackSpec,
+    StackVariables,
     UpdateStatus,
     WebCertificate,
     WebCertificateSpec,
@@ -176,11 +176,12 @@ def test_membership_errors_are_listed_first() -> None:
 
 
 async def test_downgraded_manager_is_reported_if_it_lacks_a_feature_in_use() -> None:
-    old, receiver = make_node("b", manages="unreachable"), Receiver(id="r", spec=ReceiverSpec(name="ops"))
+    old = make_node("b", manages="unreachable")
+    variables = StackVariables(id="v", spec=StackSpec(name="shop"))
     assert await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old) == []
-    (finding,) = await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old, receiver)
+    (finding,) = await run_check(Kind.OUTDATED_MANAGER, make_node("a", manages="reachable"), old, variables)
     assert (finding.level, finding.node) == (ERROR, "b")
-    assert "does not support notification receivers (ops)" in finding.text
+    assert "does not support stored variables (shop)" in finding.text
 
 
 async def test_overlay_subnet_overlapping_host_network_is_reported(manager: Api) -> None:
