@@ -169,6 +169,10 @@ async def test_encrypted_network_sends_only_through_wireguard() -> None:
         assert " mtu 1440 " in in_namespace(node.host.inside, "ip", "link", "show", "dev", device)
         assert in_namespace(node.host.inside, "wg", "show", device, "peers").split() == [key]
         assert await node.networks.doctor.run_checks() == []
+        await eventually(
+            lambda: "off" not in in_namespace(node.host.inside, "wg", "show", device, "persistent-keepalive").split(),
+            "the delayed keepalive is set, which would add the peer again",
+        )
         in_namespace(node.host.inside, "wg", "set", device, "peer", key, "remove")
         (missing,) = await node.networks.doctor.run_checks(repair=True)
         assert (missing.text, missing.repaired) == (
