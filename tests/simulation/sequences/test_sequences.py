@@ -63,6 +63,9 @@ SEQUENCES = {
     "rotations with shared files": "edit uploads path; rotate failure 1; rotate canary 2; checkouts none followed 3",
     "imports": "edit fault web-crash; import 1 none 0; edit fault web-slow; import 1 INT 4; import 2 KILL 4; heal",
     "upgrades": f"install-older; up; variable apply 1; {NEXT}; up; upgrade; rollback; heal",
+    "new volume that must join the database": (
+        "edit migrate none; edit storage database; edit proxy proxy; up; edit replicas 2; edit uploads path; up"
+    ),
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
