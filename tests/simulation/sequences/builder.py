@@ -27,7 +27,7 @@ class SimulatedBuilder:
     async def _build(self, request: web.Request) -> web.Response:
         with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
             number = int(archive.extractfile("Dockerfile").read().rpartition(b"=")[2])
-        digest = f"sha256:{number:064}"
+        digest = f"sha256:{number:f>64}"  # all zeros would be a plan's placeholder
         self._local[digest] = digest
         self._local[request.query["t"]] = digest
         return http.json_response({"aux": {"ID": digest}})

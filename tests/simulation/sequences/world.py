@@ -137,7 +137,7 @@ class World(Simulation):
             configs = [self.view.get(Config, each.config_id) for each in spec.configs]
             require(all((*secrets, *configs)), "files-exist", f"a secret or config of {task.name} was deleted")
             self._containers[task.id] = parse_environment(spec.env)._replace(
-                image=spec.image.rpartition(":")[2].lstrip("0") or "0",  # a tag, or a digest from builder.py
+                image=spec.image.rpartition(":")[2].lstrip("f"),  # a tag, or a digest from builder.py
                 secret="".join(bytes(VAULT.unseal_secret(each).spec.data).decode() for each in secrets),
                 config="".join(bytes(each.spec.data).decode() for each in configs),
             )
