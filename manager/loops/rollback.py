@@ -89,10 +89,11 @@ class _RollbackPlanner:
         is_rejected = self._failure or self._service.canary_state or service.canary_state
         restored = with_restored_version(service, restored, can_be_undone=not is_rejected)
         if rotated != target:
-            self._rotated.add(service.id)
-        if rotated != target and is_unproven(service):
-            attempt = admit_rollback(self._view, restored, rotated, identity)
-            restored = with_rollback_fallback(service, restored, attempt)
+            with suppress(ShoalError):  # the stable version returns even if the newer values are not admitted
+                if is_unproven(service):
+                    attempt = admit_rollback(self._view, restored, rotated, identity)
+                    restored = with_rollback_fallback(service, restored, attempt)
+                self._rotated.add(service.id)
         if self._failure or service is not self._service:
             restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
 
