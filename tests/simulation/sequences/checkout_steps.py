@@ -74,6 +74,8 @@ class CheckoutSteps:
         with TemporaryDirectory(dir=self._user.directory.parent) as name:
             clone = Path(name)
             _git(self._user.directory, "clone", "--template=", ".", name)
+            if other == "clone":  # as a CI job would; a colleague lacks an untracked secret
+                (clone / SECRET_FILE).write_text(self._user.file.secret)
             if has_env_files:
                 _write_env_files(clone, "development")
             return self._user.shoal("up", "--wait", directory=clone)
