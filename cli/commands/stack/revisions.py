@@ -81,7 +81,7 @@ def rollback(
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
 
 
-def _confirm_restored_variables(preview: Plan) -> None:
+def _confirm_restored_variables(preview: dict[str, Any]) -> None:
     """The user may not know that the last revision rotated a password, and mean the release before it."""
     if names := preview.get("RestoredVariables"):
         warning = f"This restores the earlier values of {', '.join(names)}. To roll back code instead, pass --to."
