@@ -22,10 +22,14 @@ class UpdatePolicy(Spec, frozen=True, kw_only=True):
 
 
 class BackendRole(Spec, frozen=True, kw_only=True):
-    """Records that the exposed services with the IDs in `frontends` use the service, which listened on `ports` before its update."""
+    """Records that an exposed service uses the service, which listened on `ports` before its update.
+
+    `frontends` holds the IDs of the reverse proxies whose routes wait while it has no task.
+    """
 
     frontends: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
+    can_overlap: bool = False
 
 
 class ServicePolicy(Spec, frozen=True, kw_only=True):

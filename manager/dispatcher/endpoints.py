@@ -17,7 +17,7 @@ from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
-from manager.state.backends.hold import awaits_backend, frontend_ids, is_backend_held
+from manager.state.backends.hold import awaits_backend, frontend_ids, is_backend, is_backend_held
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_job, is_on_lost_node
@@ -73,7 +73,7 @@ def _are_routes_held(view: StoreView, service: Service, backends: list[Backend])
 
 def endpoints_affected_by_backend(view: StoreView, service: Service) -> Iterable[str]:
     """Yield the IDs of the endpoints that hold requests while the service is updated, if it is a backend."""
-    if not frontend_ids(service):
+    if not is_backend(service):
         return
     for id in (service.id, *frontend_ids(service)):
         if affected := view.get(Service, id):

@@ -10,7 +10,7 @@ from common.clock import pending_deadline
 from common.model import Service, Task
 from common.model.service import UpdateGap
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
-from manager.state.backends.hold import MAX_HOLD_TIME, frontend_ids, is_in_update_gap
+from manager.state.backends.hold import MAX_HOLD_TIME, is_backend, is_in_update_gap
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 
@@ -28,7 +28,7 @@ class UpdateGapLoop:
         return (subject.service_id,) if classify_task_change(change) in self.kinds else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return [service.id for service in view.all(Service) if service.update_gap or frontend_ids(service)]
+        return [service.id for service in view.all(Service) if service.update_gap or is_backend(service)]
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)

@@ -31,7 +31,7 @@ def with_policy(service: Service, backend: BackendRole | None = None) -> Service
 def resolve_policy(spec: ServiceSpec, backend: BackendRole | None = None) -> ServicePolicy:
     is_guarded = runtime_policy(spec.labels).guards_updates
     has_own_route = bool(spec.web and route_ports(spec))  # Docker's clients do not set `web`
-    avoids_downtime = has_own_route or (is_guarded and is_exposed(spec)) or backend is not None
+    avoids_downtime = has_own_route or (is_guarded and is_exposed(spec)) or bool(backend and backend.can_overlap)
     default_order = START_FIRST if avoids_downtime and _can_overlap_tasks(spec) else STOP_FIRST
 
     if spec.update_config:

@@ -12,7 +12,7 @@ from manager.dispatcher.endpoints import endpoint_id
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.stacks.planner import plan_deploy
 from manager.stacks.translate import prepare_deployment
-from manager.state.backends.hold import MAX_HOLD_TIME
+from manager.state.backends.hold import MAX_HOLD_TIME, awaits_backend, is_backend_held
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import CommitEvent
@@ -44,6 +44,7 @@ class Shop(Simulation):
         self._services: dict[str, dict] = {}
         self.downtime = 0.0
         self.held_time = 0.0
+        self.route_held_time = 0.0
         self.deploy(**services)
         for _ in range(4):
             self.advance(5)
@@ -86,8 +87,9 @@ class Shop(Simulation):
             app = self.named("app")
             route = self._subscriptions.endpoint(self.view, endpoint_id(self.named("nginx").id, "ingress"))
             vip = self._subscriptions.endpoint(self.view, endpoint_id(app.id, app.endpoint.virtual_ips[0].network_id))
-            if route and route.web:
-                assert route.awaits_replacement == vip.awaits_replacement
+            if route and route.awaits_replacement:
+                assert vip.awaits_replacement
+                self.route_held_time += TICK
             if vip.awaits_replacement:
                 self.held_time += TICK
             if not self.running(app.id):
@@ -123,6 +125,10 @@ def test_stateless_backend_starts_first_while_its_proxy_changes_too(front: dict)
         ("mailer", define(""), define("80", uses="mailer", **ROUTE)),
         ("mailer", define(), define("80", uses="mailer")),
         ("scheduler", define("9100"), define("80", uses="scheduler", **ROUTE)),
+        ("billing", define("8080"), define("80", uses="billing", **ROUTE)),
+        ("billing", define("8080", image="acme/web-app"), define("80", uses="billing", **ROUTE)),
+        ("app", define(command='sh -c "celery -A shop beat"'), NGINX | {"image": "nginx"}),
+        ("app", define(command="php artisan queue:work"), NGINX | {"image": "nginx"}),
         ("sessions", define("6379"), define("80", uses="sessions", **ROUTE)),
         ("sessions", define("7000", image="bitnami/redis:7"), define("80", uses="sessions", **ROUTE)),
         ("sessions", define("7000", command=["/bin/memcached"]), define("80", uses="sessions", **ROUTE)),
@@ -134,19 +140,51 @@ def test_workers_and_data_stores_stop_first(name: str, service: dict, client: di
     assert shop.deploy(**{name: service | {"user": "other"}})[f"shop_{name}"] == "stop-first"
 
 
-@pytest.mark.parametrize("keys", [UPLOADS, {"deploy": {"update_config": {"order": "stop-first"}}}])
+@pytest.mark.parametrize(
+    ("name", "command", "client_image"),
+    [
+        ("billing", "billing", "caddy:2"),
+        ("api", "node index.js", "example"),
+        ("billing", 'sh -c "wait-for db && gunicorn --workers 2 -k uvicorn.workers.UvicornWorker shop"', "example"),
+    ],
+)
+def test_recognized_server_starts_first(name: str, command: str, client_image: str) -> None:
+    shop = Shop(**{name: define(command=command), "site": define("80", uses=name, image=client_image, **ROUTE)})
+    assert shop.deploy(**{name: define(command=command, user="other")})[f"shop_{name}"] == "start-first"
+
+
+@pytest.mark.parametrize(("upstreams", "is_held"), [("wiki", True), ("app wiki", False)])
+def test_route_of_a_shared_proxy_does_not_wait_for_a_secondary_service(upstreams: str, is_held: bool) -> None:
+    shop = Shop(nginx=define("80", uses=upstreams, **ROUTE), app=define(), wiki=define(**UPLOADS))
+    shop.deploy(wiki=define(image="example:2", **UPLOADS))
+    shop.advance(1)
+    assert is_backend_held(shop.view, shop.named("wiki"))
+    assert awaits_backend(shop.view, shop.named("nginx")) == is_held
+
+
+def test_site_keeps_serving_while_only_calls_to_an_internal_service_wait() -> None:
+    shop = Shop(nginx=define("80", uses="site", **ROUTE), site=define(uses="app"), app=define(**UPLOADS))
+    shop.deploy(app=define(image="example:2", **UPLOADS))
+    assert shop.finish_update() == "completed"
+    assert shop.held_time == shop.downtime > 0
+    assert shop.route_held_time == 0
+
+
+@pytest.mark.parametrize(
+    "keys", [UPLOADS, {"deploy": {"update_config": {"order": "stop-first"}}}, {"command": "/jobs-board"}]
+)
 def test_requests_wait_while_a_backend_stops_first(keys: dict) -> None:
     shop = Shop(nginx=NGINX, app=define(**keys))
     assert shop.deploy(app=define(image="example:2", **keys))["shop_app"] == "stop-first"
     assert shop.finish_update() == "completed"
-    assert shop.held_time == shop.downtime > 0
+    assert shop.route_held_time == shop.held_time == shop.downtime > 0
 
 
 def test_slow_migration_completes_but_requests_stop_waiting_for_it() -> None:
     shop = Shop(nginx=NGINX, app=define(**UPLOADS))
     shop.deploy(app=define(start=100, **UPLOADS))
     assert shop.finish_update() == "completed"
-    assert shop.held_time == pytest.approx(MAX_HOLD_TIME.total_seconds(), abs=1)
+    assert shop.route_held_time == shop.held_time == pytest.approx(MAX_HOLD_TIME.total_seconds(), abs=1)
     assert shop.named("app").update_gap is None
 
 

@@ -4,36 +4,26 @@ A backend listens on a TCP port, and an exposed service of its stack has looked 
 `depends_on` proves nothing: it is often omitted, and it also names queue workers.
 
 Applications look up their caches too, and Prometheus looks up a scheduler's metrics port. Well-known names and ports rule those out.
-A wrong match only leaves a service with stop-first updates.
+
+A site may also call its scheduler, which must never run twice. Tasks therefore overlap only with evidence that they serve requests: a
+reverse proxy uses them, or they are a known application server. Any other backend stops first, while connections to it wait.
 """
 
 from __future__ import annotations
 
-import re
+from collections.abc import Mapping
+
+from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.compose.service_names import compose_service_key
-from common.model import ContainerSpec, Network, Service, ServiceSpec, Task, TaskState
+from common.model import Network, Service, ServiceSpec, Task, TaskState
 from common.model.service_policy import BackendRole
+from manager.state.backends import software
 from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import is_job, should_task_run
 from manager.store.base import StoreView
 
-_DATA_STORE_WORDS = {
-    "activemq", "beanstalkd", "broker", "cache", "cassandra", "clickhouse", "cockroach", "consul", "couchdb", "database", "db",
-    "dragonfly", "elasticsearch", "etcd", "influxdb", "kafka", "keydb", "mariadb", "meilisearch", "memcached", "minio", "mongo",
-    "mongodb", "mosquitto", "mssql", "mysql", "nats", "opensearch", "postgis", "postgres", "postgresql", "qdrant", "rabbitmq",
-    "redis", "redpanda", "solr", "typesense", "valkey", "zookeeper",
-}  # fmt: skip
-_BACKGROUND_WORDS = {
-    "beat", "bot", "celery", "clock", "consumer", "cron", "crond", "horizon", "jobs", "queue", "scheduler", "sidekiq", "worker",
-    "workers",
-}  # fmt: skip
-_MONITORING_WORDS = {
-    "alloy", "collector", "exporter", "gatus", "kuma", "metrics", "netdata", "prometheus", "telegraf", "vmagent",
-}  # fmt: skip
-_EXCLUDED_WORDS = _DATA_STORE_WORDS | _BACKGROUND_WORDS | _MONITORING_WORDS
 _DATA_STORE_PORTS = {
     1433, 1521, 1883, 2181, 2379, 3306, 4222, 5432, 5672, 5984, 6379, 6380, 7687, 7700, 9042, 9092, 9200, 11211, 11300, 26257,
     26379, 27017, 61616,
@@ -42,27 +32,47 @@ _DATA_STORE_PORTS = {
 
 def find_backend_role(view: StoreView, service: Service, spec: ServiceSpec) -> BackendRole | None:
     """Return the role in which `service` is updated to `spec`, or None if it is not known to be a backend."""
-    if not runtime_policy(spec.labels).guards_updates or is_job(service) or _has_excluded_name(spec):
+    if not runtime_policy(spec.labels).guards_updates or is_job(service) or software.is_infrastructure(spec):
         return None
-    if service.fallback is not None:
-        return service_policy(service).backend  # the tasks of an unproven version may be broken
 
+    # The tasks of an unproven version may be broken.
+    role = service_policy(service).backend if service.fallback else _observe_role(view, service, spec)
+    if role and software.does_background_work(spec):
+        return replace(role, can_overlap=False)
+    return role
+
+
+def _observe_role(view: StoreView, service: Service, spec: ServiceSpec) -> BackendRole | None:
     ports = _find_request_ports(view, service)
-    frontends = _find_frontends(view, service) if ports else ()
-    return BackendRole(frontends=frontends, ports=ports) if frontends else None
+    if not ports:
+        return None
 
-
-def _find_frontends(view: StoreView, service: Service) -> tuple[str, ...]:
-    """Return the IDs of the exposed services whose requests reach `service`."""
     members = view.find(Service, "stack", service.spec.labels.get(STACK_LABEL, ""))
-    servers = [each for each in members if not _has_excluded_name(each.spec) and _find_request_ports(view, each)]
-    upstreams = {server.id: _find_upstreams(view, server) for server in servers}
+    servers = [
+        each for each in members if not software.is_infrastructure(each.spec) and _find_request_ports(view, each)
+    ]
+    upstreams = {each.id: _find_upstreams(view, each) for each in servers}
+    exposed = {each.id for each in servers if _has_visitors(view, each)}
+    if exposed.isdisjoint(_find_clients(service.id, upstreams)):
+        return None
 
-    reached = {service.id}
+    proxies = {each.id: upstreams[each.id] for each in servers if software.is_reverse_proxy(each.spec)}
+    is_application = software.is_application_server(spec)
+    # A whole route must not wait for a service that only a few of its requests need.
+    dependent_proxies = {id: targets for id, targets in proxies.items() if is_application or len(targets) == 1}
+    return BackendRole(
+        frontends=tuple(sorted(exposed & _find_clients(service.id, dependent_proxies))),
+        ports=ports,
+        can_overlap=is_application or bool(_find_clients(service.id, proxies)),
+    )
+
+
+def _find_clients(service_id: str, upstreams: Mapping[str, set[str]]) -> set[str]:
+    """Return the keys of `upstreams` that reach the service, directly or through each other."""
+    reached = {service_id}
     while clients := {id for id in upstreams.keys() - reached if upstreams[id] & reached}:
         reached |= clients
-    reached.remove(service.id)
-    return tuple(sorted(server.id for server in servers if server.id in reached and _has_visitors(view, server)))
+    return reached - {service_id}
 
 
 def _has_visitors(view: StoreView, service: Service) -> bool:
@@ -85,14 +95,3 @@ def _find_request_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     reports = (task.status.network_use for task in running or tasks)
     ports = max((report.ports for report in reports if report), key=len, default=())
     return ports if _DATA_STORE_PORTS.isdisjoint(ports) else ()
-
-
-def _has_excluded_name(spec: ServiceSpec) -> bool:
-    """Check the names of the service, its image and its executable. Arguments such as `--workers` mean nothing."""
-    container = spec.task_template.container_spec or ContainerSpec()
-    image = container.image.partition("@")[0].rpartition("/")[2].partition(":")[0]
-    image = image.removeprefix(f"{spec.labels.get(STACK_LABEL, '')}-")  # a built image is named after its stack
-    executable = next(iter(container.command or container.args or ()), "").rpartition("/")[2]
-
-    names = f"{compose_service_key(spec.name, spec.labels)} {image} {executable}"
-    return not _EXCLUDED_WORDS.isdisjoint(re.findall("[a-z]+", names.lower()))

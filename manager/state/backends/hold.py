@@ -19,6 +19,10 @@ from manager.store.base import StoreView
 MAX_HOLD_TIME = timedelta(seconds=45)
 
 
+def is_backend(service: Service) -> bool:
+    return service.policy is not None and service.policy.backend is not None
+
+
 def frontend_ids(service: Service) -> tuple[str, ...]:
     return service.policy.backend.frontends if service.policy and service.policy.backend else ()
 
@@ -32,7 +36,7 @@ def backend_ports(service: Service) -> tuple[int, ...]:
 
 def is_in_update_gap(view: StoreView, service: Service) -> bool:
     """Return whether an update has stopped the backend's last task, and the next one is expected to work."""
-    if not frontend_ids(service) or not is_replacing_tasks(service):
+    if not is_backend(service) or not is_replacing_tasks(service):
         return False
     if service.fallback and not service.fallback.healthy:
         return False
