@@ -28,6 +28,9 @@ class ConnectionActivity(NamedTuple):
     owes_response: bool
     idle_time: float  # seconds without data in either direction
     request_age: float  # seconds without data from the client
+    remote_port: int = 0
+    bytes_received: int = 0
+    bytes_sent: int = 0
 
 
 ConnectionFilter = Callable[[ConnectionActivity], bool]

@@ -68,10 +68,14 @@ async def wait_for_backend_requests(host: TaskContainerHost, task: Task, limit: 
 
     A proxy's pooled connections stay open, so their traffic decides. If they keep bringing new requests, each is closed between two
     requests, which sends the proxy to another task. That includes the pool's spare connections, which the proxy would use next.
+
+    A pause in a streamed response looks like its end, so nothing is closed once the task has been seen to stream.
     """
     clock = asyncio.get_running_loop().time
     closes_from = clock() + MIN_IDLE_TIME
     is_pool_in_use = False
+    is_streaming = False
+    previous: list[ConnectionActivity] = []
 
     def can_close(connection: ConnectionActivity) -> bool:
         return connection.local_port in task.backend_ports and _is_between_requests(connection)
@@ -82,11 +86,20 @@ async def wait_for_backend_requests(host: TaskContainerHost, task: Task, limit: 
                 activity = await host.list_connection_activity(task.id)
                 connections = [each for each in activity if each.local_port in task.backend_ports]
                 is_pool_in_use |= clock() >= closes_from and any(map(_has_recent_request, connections))
-                if is_pool_in_use:
+                is_streaming |= _has_resumed_response(previous, connections)
+                previous = connections
+
+                if is_pool_in_use and not is_streaming:
                     await host.abort_connections(task.id, can_close)
                 if all(map(_is_idle, connections)):
                     return
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
+
+
+def _has_resumed_response(before: Iterable[ConnectionActivity], after: Iterable[ConnectionActivity]) -> bool:
+    """Return whether a connection that seemed to be between requests has sent more data without a new request."""
+    sent = {(each.remote_port, each.bytes_received): each.bytes_sent for each in before if _is_between_requests(each)}
+    return any(each.bytes_sent > sent.get((each.remote_port, each.bytes_received), each.bytes_sent) for each in after)
 
 
 def _is_idle(connection: ConnectionActivity) -> bool:

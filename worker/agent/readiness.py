@@ -23,6 +23,7 @@ OTHER_PORTS_TIMEOUT = timedelta(
     seconds=10
 )  # after the first port opens, so that one dead route cannot block the others
 FEWER_PORTS_TIMEOUT = timedelta(seconds=40)  # applies instead to a backend, whose metrics port may open first
+FIRST_EPHEMERAL_PORT = 32768  # JMX and Erlang listen on a different one after each start
 MIN_LISTENING_TIME = timedelta(seconds=5)
 MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 0.05, 1.0  # seconds
 
@@ -59,6 +60,9 @@ class PortReadiness:
         if self.any_open_at is None or self.open_ports.issuperset(ports):
             return self.health(ports, timeout)
         has_fewer_ports = len(self.open_ports | self.other_ports) < len(ports)
+        has_fixed_ports = self.open_ports.issuperset(port for port in ports if port < FIRST_EPHEMERAL_PORT)
+        if self.open_ports and has_fixed_ports and not has_fewer_ports:
+            return "healthy"
         delay = FEWER_PORTS_TIMEOUT if has_fewer_ports else OTHER_PORTS_TIMEOUT
         return "healthy" if self._elapsed(self.any_open_at) >= delay else "starting"
 

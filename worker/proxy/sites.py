@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from common.model import WebRoute
-from common.protocol.wire import Backend, ServiceEndpoint
+from common.model.web import TLS_PASSTHROUGH
+from common.protocol.wire import ServiceEndpoint
 from common.text.addresses import join_host_port
 from common.web.service_routes import normalize_routes
 from worker.proxy import quoting
@@ -70,11 +71,11 @@ def compute_task_weights(
     can_reach: Callable[[str], bool] = lambda address: True,
 ) -> TaskWeights:
     """Return the weight of each ready task for which `can_reach` is true, by site and service. A held route has none."""
-    backends = {each.service_id: [] if each.awaits_replacement else each.backends for each in endpoints if each.web}
+    routed = {each.service_id: each for each in endpoints if each.web}
     result: TaskWeights = {}
     for site in sites:
         targets = {
-            pool.service_id: [*_task_addresses(pool.route, backends[pool.service_id], can_reach)] for pool in site.pools
+            pool.service_id: [*_task_addresses(pool.route, routed[pool.service_id], can_reach)] for pool in site.pools
         }
         weights = _per_task_weights({pool.service_id: pool.route.weight for pool in site.pools}, targets)
         for service, addresses in targets.items():
@@ -82,8 +83,10 @@ def compute_task_weights(
     return result
 
 
-def _task_addresses(route: WebRoute, backends: Iterable[Backend], can_reach: Callable[[str], bool]) -> Iterator[str]:
-    for backend in backends:
+def _task_addresses(route: WebRoute, endpoint: ServiceEndpoint, can_reach: Callable[[str], bool]) -> Iterator[str]:
+    if endpoint.awaits_replacement and route.tls != TLS_PASSTHROUGH:  # only HTTP requests can be held
+        return
+    for backend in endpoint.backends:
         overrides = backend.target_ports.routes if backend.target_ports else {}
         port = overrides.get(route.host_path, route.port) or backend.web_port
         ip = next((addr for addr in (backend.address, backend.address6) if addr and can_reach(addr)), "")

@@ -108,7 +108,7 @@ def _dump_with_info(states: int) -> Iterator[bytes]:
 
 
 def _parse_activity(payload: bytes) -> ConnectionActivity:
-    _, local_port, _, _ = _parse_socket(payload).ends
+    _, local_port, _, remote_port = _parse_socket(payload).ends
     info = parse_netlink_attributes(payload[_SOCKET.size :]).get(_INFO, bytes(_ACTIVITY.size))
     since_sent, since_received, bytes_sent, bytes_received = _ACTIVITY.unpack_from(info)
     (bytes_queued,) = _SEND_QUEUE.unpack_from(payload)
@@ -120,6 +120,9 @@ def _parse_activity(payload: bytes) -> ConnectionActivity:
         owes_response=is_unanswered or bytes_queued > 0,
         idle_time=min(since_sent, since_received) / 1000,
         request_age=since_received / 1000,
+        remote_port=remote_port,
+        bytes_received=bytes_received,
+        bytes_sent=bytes_sent,
     )
 
 

@@ -23,9 +23,18 @@ CONNECTIONS = {  # the connection after some seconds, when the wait ends, and wh
     "own query": (lambda at: ConnectionActivity(41000, True, 0, 0), 0, False),
     "slow request": (lambda at: ConnectionActivity(9000, at < 6, max(at - 6, 0), at), 8, False),
     "stream": (lambda at: ConnectionActivity(9000, False, 0.5, at), 10, False),
+    "stream on a reused connection": (lambda at: stream_at(at - 1), 6, False),
     "busy pool": (lambda at: ConnectionActivity(9000, at < 7, 0.05, 0.15), 7, True),
     "request right after a response": (lambda at: ConnectionActivity(9000, False, 0.05, 0.05), 10, False),
 }
+
+
+def stream_at(age: float) -> ConnectionActivity:
+    """Return a connection `age` seconds after a request, whose response has a chunk every 0.25 seconds for 3 seconds."""
+    if age < 0:
+        return ConnectionActivity(9000, True, 0, 0)
+    chunks = min(int(age / 0.25), 12)
+    return ConnectionActivity(9000, not chunks, age - chunks * 0.25, age, bytes_received=100, bytes_sent=chunks)
 
 
 class OneConnectionHost:
@@ -97,3 +106,11 @@ def test_held_route_has_no_servers_and_held_vip_does_not_refuse(is_held: bool) -
     vips = vips_by_network([ServiceEndpoint(**APP, awaits_replacement=is_held)])
     script = nft_frontend_update_script("vips", {}, vips["n1"])
     assert (" drop" in script, "dead4" in script) == (is_held, not is_held)
+
+
+def test_passthrough_route_keeps_its_servers_because_it_cannot_hold() -> None:
+    nginx = Backend(task_id="t1", address="10.0.0.5")
+    web = [WebRoute(host="shop.test", port=443, tls="passthrough")]
+    route = ServiceEndpoint(**APP, web=web, backends=[nginx], awaits_replacement=True)
+    (servers,) = compute_task_weights(build_proxy_sites([route]), [route]).values()
+    assert list(servers) == ["10.0.0.5:443"]

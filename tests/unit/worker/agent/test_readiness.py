@@ -192,6 +192,17 @@ def test_backend_waits_for_its_earlier_ports_but_may_change_them(opened: tuple[i
     assert waited == delay
 
 
+def test_backend_does_not_wait_for_the_same_random_port() -> None:
+    started = StartedTask(80)
+    started.assign(replace(started.task, route_ports=(), backend_ports=(8000, 41000)))
+    for incomplete in ((8000,), (39000, 39001)):
+        started.check(*map(tcp_socket, incomplete))
+        assert not started.status.healthy
+
+    started.check(tcp_socket(8000), tcp_socket(39000))
+    assert started.status.healthy
+
+
 def test_network_use_outlives_the_container() -> None:
     started = StartedTask()
     attachment = NetworkAttachment(network_id="n1", addresses=["10.0.0.5/24"])
