@@ -141,6 +141,7 @@ def plan_import(
         obstacles = [*unaccepted, "to accept these differences, run `shoal up --import` with a current client"]
     _check_no_obstacles(view, prepared.name, project, obstacles)
     _check_names_free(view, mounts.volumes)
+    _check_no_obstacles(view, prepared.name, project, _find_distant_volumes(view, prepared, node))
 
     kept = _find_kept_images(prepared, project)
     planned = plan_deploy(_with_volumes(view, node, mounts.volumes), _with_kept_images(prepared, kept), vault)
@@ -205,6 +206,17 @@ def _check_names_free(view: StoreView, names: Iterable[str]) -> None:
         else:
             continue
         raise DeployRejected([VolumeMismatch("volumes", f"volume {name} {problem}")])
+
+
+def _find_distant_volumes(view: StoreView, prepared: PreparedDeployment, node: Node) -> Iterator[str]:
+    """Describe the volumes from an earlier stack that would keep a task from starting on the import's node."""
+    for name in sorted(stack_volume_names(prepared.services.values(), prepared.name)):
+        placement = find_volume_placement(view, name)
+        if placement and placement.primary != node.id and not placement.pending_removal:
+            yield (
+                f"volume {name} already exists on another node: run `shoal volume move {name} {node_name(node)}`, or "
+                f"`shoal volume rm --cluster {name}` to delete its data"
+            )
 
 
 def _has_volume(view: StoreView, name: str) -> bool:

@@ -31,6 +31,11 @@ class ImportSteps:
         action = target.kill_leader if signal == "LEADER" else signal
         disturbance = None if signal == "none" else Disturbance(float(seconds), action)
         result = user.shoal("up", "--import", "--yes", "--wait", disturbance=disturbance)
+        if "already exists on another node" in result.output:
+            require(target.docker.is_running and not user.checks.revisions(), "up-leaves-no-data-behind", result.output)
+            target.docker.remove()
+            return
+
         path = f"{CLUSTER}/imports/{user.file.stack}"
         require(target.get(path), "import-is-accepted", result.output)
         user.checks.eventually(lambda: not target.get(path)["Active"], "import-finishes", COMMAND_TIMEOUT)

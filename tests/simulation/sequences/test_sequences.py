@@ -66,6 +66,9 @@ SEQUENCES = {
     "new volume that must join the database": (
         "edit migrate none; edit storage database; edit proxy proxy; up; edit replicas 2; edit uploads path; up"
     ),
+    "import next to an earlier stack's volume": (
+        "edit uploads web; up; down; edit volume data2; import 0 none 0; import 2 none 0"
+    ),
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
