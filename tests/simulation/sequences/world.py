@@ -117,6 +117,7 @@ class World(Simulation):
         self.keep_values = partial(keep_rotated_values, VAULT)
         self.powered_off: set[str] = set()
         self.older_nodes: set[str] = set()  # which report no reasons
+        self._upgraded_services: set[str] = set()
         self.running_tasks: dict[str, Task] = {}
         self.started: list[Container] = []
         self._outages = {stack: Outage() for stack in STACKS}
@@ -267,8 +268,12 @@ class World(Simulation):
         return [*site, *self.find_serving(stack, "proxy")] if site else []
 
     def _is_unrecorded_backend(self, stack: str) -> bool:
-        """Return whether the site is behind a proxy and has never been updated. Until then, a drain stops it first."""
-        return any(not site.spec.web and not site.respecified_at for site in self._find_services(stack, "web"))
+        """Return whether the site is behind a proxy and has never been updated, or has had no role since 0.3.0. It stops first."""
+        for site in self._find_services(stack, "web"):
+            is_from_older_release = site.id in self._upgraded_services and site.policy.backend is None
+            if not site.spec.web and (is_from_older_release or not site.respecified_at):
+                return True
+        return False
 
     def find_serving(self, stack: str, role: str = "web") -> list[Task]:
         ready = (task for task in self.find_running(stack, role) if task.status.healthy)
@@ -365,6 +370,7 @@ class World(Simulation):
         self.commit(PutObject(replace(node, description=description, spec=spec)))
 
     def drop_newer_fields(self) -> None:
+        self._upgraded_services = {service.id for service in self.view.all(Service)}
         for kind in (Stack, Service, Task, VolumePlacement, SlotPin):
             if changes := [PutObject(older_release.without_newer_fields(each)) for each in self.view.all(kind)]:
                 self.commit(*changes)
