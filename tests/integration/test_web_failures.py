@@ -70,3 +70,16 @@ async def test_visitors_behind_one_address_are_counted_across_a_reload(tmp_path:
         await testbed.get("https://shop.internal/")
         await eventually(lambda: counts(testbed).succeeded == 2)
         assert suspected(testbed) == [SHOP.host]
+
+
+async def test_redirects_to_a_failing_page_are_not_successes(tmp_path: Path) -> None:
+    async with proxy_testbed(tmp_path) as testbed:
+        await testbed.set_services(service("shop", SHOP))
+        await testbed.get("https://shop.internal/status/500")
+        await eventually(lambda: counts(testbed).ignored == 1)
+
+        for number in range(4):
+            for status in (302, 500):
+                await testbed.get(f"https://shop.internal/status/{status}", "-H", f"X-Forwarded-For: 192.0.2.{number}")
+        await eventually(lambda: counts(testbed).failed == 4)
+        assert suspected(testbed) == [SHOP.host]

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import islice
 
@@ -35,7 +36,7 @@ class _WatchedRoute:
     watched_until: float = 0
     suspected_at: datetime | None = None
     pid: int = 0  # of the process from which `successes` was read
-    successes: int = 0
+    successes: Counter[str] = field(default_factory=Counter)  # by column
 
 
 class RequestFailureMonitor:
@@ -111,7 +112,7 @@ class RequestFailureMonitor:
             return
 
         now = time.monotonic()
-        watched.window.advance(now, succeeded)
+        watched.window.advance(now, succeeded.total(), redirects=succeeded["hrsp_3xx"])
         if watched.window.failing_since is None:
             watched.suspected_at = None
         elif watched.suspected_at is None:
@@ -119,14 +120,14 @@ class RequestFailureMonitor:
         if not watched.window.has_failures and now > watched.watched_until:
             self._watched.pop(route, None)
 
-    async def _read_new_successes(self, backend: str, watched: _WatchedRoute) -> int | None:
+    async def _read_new_successes(self, backend: str, watched: _WatchedRoute) -> Counter[str] | None:
         """Return the tasks' responses below 500 since the last call, or None on the first. The proxy's redirects are not included."""
         pid = self._processes.pid
         rows = await self._processes.runtime_api(pid).get_counters(SERVER_STATS, backend)
-        total = sum(int(row.get(column) or 0) for row in rows for column in _SUCCESS_COLUMNS)
+        totals = Counter({column: sum(int(row.get(column) or 0) for row in rows) for column in _SUCCESS_COLUMNS})
 
         is_first_reading = not watched.pid
-        previous = watched.successes if pid == watched.pid else 0  # a new process counts from zero
+        previous = watched.successes if pid == watched.pid else Counter()  # a new process counts from zero
         watched.pid = pid
-        watched.successes = total
-        return None if is_first_reading else max(0, total - previous)
+        watched.successes = totals
+        return None if is_first_reading else totals - previous

@@ -14,12 +14,14 @@ MIN_REQUESTS = 20
 MIN_FAILURES = 3  # fewer than the leader requires, because a route's requests can be spread over nodes
 RECOVERY_TIME = 3.0  # seconds without a failure, after which RECOVERY_REQUESTS successes cancel the earlier failures
 RECOVERY_REQUESTS = 5
+REDIRECTS_PER_FAILURE = 2  # may have led to it, as from / through /home to /login, so they are not successes
 
 
 @dataclass
 class _Interval:
     started_at: float
     succeeded: int = 0
+    redirects: int = 0  # included in `succeeded`
     failed: int = 0
     sources: Counter[int] = field(default_factory=Counter)  # failures by the hash of their client and path
 
@@ -47,11 +49,12 @@ class RequestWindow:
         self._successes_since_failure = 0
         self._cause = cause
 
-    def advance(self, now: float, succeeded: int) -> None:
-        """Close the current interval with its number of successful requests, and update `failing_since`."""
+    def advance(self, now: float, succeeded: int, redirects: int) -> None:
+        """Close the current interval with its successful requests, which include `redirects`, and update `failing_since`."""
         closed = self._current
         self._current = _Interval(now)
         closed.succeeded = succeeded
+        closed.redirects = redirects
         if closed.failed or closed.succeeded:
             self._intervals.append(closed)
         if not closed.failed:
@@ -62,7 +65,8 @@ class RequestWindow:
         if not are_requests_failing([self.count(now)], were_failing=were_failing, min_failures=MIN_FAILURES):
             self.failing_since = None
         elif not were_failing:
-            self.failing_since = next(each.started_at for each in self._intervals if each.failed > each.succeeded)
+            failing = (each for each in self._intervals if each.failed > each.succeeded - each.redirects)
+            self.failing_since = next(failing).started_at
 
     def _drop_old_intervals(self, now: float) -> None:
         if self._successes_since_failure >= RECOVERY_REQUESTS and now - self._last_failure_at >= RECOVERY_TIME:
@@ -87,10 +91,14 @@ class RequestWindow:
         for interval in self._intervals:
             sources.update(interval.sources)
         ignored = max(sources.values(), default=0)
+
+        failed = sum(interval.failed for interval in self._intervals) - ignored
+        redirects = sum(interval.redirects for interval in self._intervals)
+        redirects_to_failures = min(redirects, REDIRECTS_PER_FAILURE * failed)
         return RequestCounts(
-            failed=sum(interval.failed for interval in self._intervals) - ignored,
+            failed=failed,
             ignored=ignored,
-            succeeded=sum(interval.succeeded for interval in self._intervals),
+            succeeded=sum(interval.succeeded for interval in self._intervals) - redirects_to_failures,
             seconds=max(1.0, now - self._intervals[0].started_at),
             failing_for=0 if self.failing_since is None else now - self.failing_since,
             last_failure_age=now - self._last_failure_at,

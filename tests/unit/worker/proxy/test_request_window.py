@@ -15,14 +15,16 @@ class Route:
         self.now = 0
         self.window = RequestWindow(self.now)
 
-    def run(self, seconds: float, failures: Sequence[tuple[str, str]] = (), successes: int = 0) -> list[bool]:
+    def run(
+        self, seconds: float, failures: Sequence[tuple[str, str]] = (), successes: int = 0, redirects: int = 0
+    ) -> list[bool]:
         """Send these requests every second, and return whether the route was suspected after each."""
         states = []
         for _ in range(int(seconds)):
             self.now += 1
             for client, path in failures:
                 self.window.add_failure(self.now, client, path, "", is_front_page=path == "/")
-            self.window.advance(self.now, successes)
+            self.window.advance(self.now, successes + redirects, redirects)
             states.append(self.window.failing_since is not None)
         return states
 
@@ -68,3 +70,9 @@ def test_rare_failures_accumulate_and_expire() -> None:
     assert all(route.run(MAX_WINDOW / 2))
     assert not route.run(MAX_WINDOW / 2)[-1]
     assert not route.window.has_failures
+
+
+@pytest.mark.parametrize(("redirects", "is_suspected"), [(5, True), (10, True), (50, False)])
+def test_redirects_are_successes_unless_failures_explain_them(redirects: int, is_suspected: bool) -> None:
+    failures = [(f"visitor {number}", "/login") for number in range(5)]
+    assert set(Route().run(60, failures, redirects=redirects)) == {is_suspected}
