@@ -11,8 +11,8 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
-from common.protocol.checkup import LEVELS
-from manager.findings.finding import LOSSES
+from common.protocol.checkup import ERROR, LEVELS
+from manager.findings.finding import LOSSES, SERVICES
 
 MAX_ALERTS_PER_RECEIVER = 200  # further alerts wait until earlier ones resolve
 
@@ -58,7 +58,11 @@ def debounce_alerts(
     `resolution` returns an alert's resolution message, or "" if it may not be resolved yet. `now` is on the clock of `debouncer`.
     """
     after = receiver.spec.after / SECOND
-    active = {key: alert for key, alert in alerts.items() if _is_subscribed(receiver.spec, alert)}
+    active = {
+        key: alert
+        for key, alert in alerts.items()
+        if _is_subscribed(receiver.spec, alert) and not _outlasts_outage(receiver.alerts.get(key), alert)
+    }
     expired = debouncer.update_and_find_resolved(active, receiver.alerts, now, after)
     stored = dict(receiver.alerts)
     for key in expired & stored.keys():
@@ -77,6 +81,13 @@ def debounce_alerts(
 
 def _is_subscribed(spec: ReceiverSpec, alert: Alert) -> bool:
     return (not spec.topics or alert.topic in spec.topics) and (not spec.stacks or alert.stack in spec.stacks)
+
+
+def _outlasts_outage(previous: Alert | None, alert: Alert) -> bool:
+    """Return whether only a warning remains of a service's error. The error must resolve, or the next one is not notified."""
+    if previous is None or alert.topic != SERVICES:
+        return False
+    return previous.level == ERROR and alert.level != ERROR
 
 
 def _is_new_or_escalated(previous: Alert | None, alert: Alert) -> bool:

@@ -130,3 +130,16 @@ def test_alerts_are_filtered_by_stack_and_topic_and_capped() -> None:
     assert [*DebounceHarness(after=0, topics=["nodes"]).poll(WEB, NODE)] == [NODE.key]
     many = [replace(WEB, subject=str(number)) for number in range(2 * MAX_ALERTS_PER_RECEIVER)]
     assert len(DebounceHarness(after=0).poll(*many)) == MAX_ALERTS_PER_RECEIVER
+
+
+def test_lasting_warning_does_not_hide_the_outages_of_its_service() -> None:
+    harness = DebounceHarness()
+    warning = replace(WEB, text="no DNS record found")
+    outage = replace(WEB, level=ERROR)
+    for _ in range(2):
+        harness.poll(outage)
+        assert [alert.level for alert in harness.poll(outage, passed=DEBOUNCE_SECONDS).values()] == [ERROR]
+        harness.deliver()
+        assert not harness.poll(warning, passed=DEBOUNCE_SECONDS - 1)
+        assert [alert.resolution for alert in harness.poll(warning).values()] == ["over"]
+        harness.deliver()
