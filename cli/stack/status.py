@@ -59,18 +59,22 @@ def _format_warnings(status: dict[str, Any], names: Collection[str]) -> list[str
 
 def warn_once_started(client: DaemonClient, stack: str, names: Collection[str]) -> None:
     """Print the same warnings from a background thread once the applications have started, and later if requests begin to fail."""
-
-    def warn() -> None:
-        with suppress(CliError):  # the foreground reports a lost connection
-            printed = warn_about_unreachable_services(client, stack, names)
-            while True:
-                time.sleep(FOREGROUND_POLL_INTERVAL)
-                current = _format_warnings(client.get(STATUS_PATH, stack=stack), names=())
-                for warning in current:
-                    if warning not in printed:
-                        echo(warning, err=True)
-                printed = current
-
-    timer = Timer(STARTUP_TIME, warn)
+    timer = Timer(STARTUP_TIME, warn_until_disconnected, (client, stack, names))
     timer.daemon = True
     timer.start()
+
+
+def warn_until_disconnected(client: DaemonClient, stack: str, names: Collection[str]) -> None:
+    with suppress(CliError):  # the foreground reports a lost connection
+        printed = warn_about_unreachable_services(client, stack, names)
+        while True:
+            time.sleep(FOREGROUND_POLL_INTERVAL)
+            try:
+                current = _format_warnings(client.get(STATUS_PATH, stack=stack), names=())
+            except ApiError:
+                continue  # the managers may be electing a leader
+
+            for warning in current:
+                if warning not in printed:
+                    echo(warning, err=True)
+            printed = current

@@ -26,6 +26,7 @@ from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.request import deploying_user, stack_api_path
 from cli.stack.selection import select_stack
+from cli.stack.status import warn_about_unreachable_services
 from cli.stack.variables import fetch_stored_variables
 from common.compose.names import STACK_LABEL
 from common.compose.spelling import with_current_key_names
@@ -79,6 +80,7 @@ def rollback(
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
         wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
+        warn_about_unreachable_services(session.client, name, [step["Name"] for step in steps])
 
 
 def _confirm_restored_variables(preview: dict[str, Any]) -> None:

@@ -14,6 +14,7 @@ from cli.show.revision_source import abbreviate_source, describe_source
 from cli.show.status_area import StatusLines
 from cli.stack.arguments import stack_argument
 from cli.stack.plan import print_plan_notes
+from cli.stack.status import warn_about_unreachable_services
 
 
 @click.command(cls=ShoalCommand, usage="[STACK]", examples=["git push && shoal stack sync", "shoal stack sync -d shop"])
@@ -53,3 +54,4 @@ def _wait_for_revision(client: DaemonClient, stack: str, number: int) -> None:
     plan = plan_for_revision(client, stack, number)
     print_plan_notes(plan)
     wait_for_stack(client, plan, StatusLines(step["Key"].partition(".")[2] for step in plan["Steps"]))
+    warn_about_unreachable_services(client, stack, [step["Name"] for step in plan["Steps"]])

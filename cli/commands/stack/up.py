@@ -299,6 +299,7 @@ def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: Up
 def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed) -> None:
     logs = StackLogs(client, deployed.project.name, deployed.started_at)
     logs.follow_in_background(DeploymentMonitor(client, deployed.plan))
+    warn_once_started(client, deployed.project.name, names=())  # the services may still be starting
 
 
 def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> None:
