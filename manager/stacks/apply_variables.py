@@ -18,6 +18,7 @@ from manager.stacks.partial_deploy import find_services_using, merge_with_runnin
 from manager.stacks.plan import DeployPlan
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
+from manager.stacks.serving import find_running_source
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.variable_templates import (
     CheckoutRequired,
@@ -31,7 +32,6 @@ from manager.stacks.variable_templates import (
 from manager.stacks.variables import read_stored_variables, store_variables
 from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
-from manager.state.progress_lookup import find_running_revision
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 
@@ -93,8 +93,8 @@ def plan_apply_variables(
 
     services = [each for key in deployment.only for each in view.find(Service, "name", cluster_service_name(name, key))]
     _check_dependencies_started(view, services)
-    newest = max((find_running_revision(stack, service) for service in services), key=lambda each: each.number)
-    prepared = prepare_deployment(name, replace(deployment, source=newest.source, notes=notes))
+    source = find_running_source(view, stack, deployment.only)
+    prepared = prepare_deployment(name, replace(deployment, source=source, notes=notes))
     planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)
     planned = without_starting_services(view, planned, _is_stopped)
     return PlannedDeploy(planned.plan, [*record_variables(planned.changes, names), *storing])

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from common.model import Revision, Service, Stack, Task, TaskState
-from common.model.stack import ROLLED_BACK, STABLE, ServiceProgress
+from common.model.stack import ROLLED_BACK, STABLE, RevisionSource, ServiceProgress
 from manager.stacks.deploy_history import find_latest_deploy
 from manager.state.progress_lookup import find_running_revision, find_version_revision, is_migration
 from manager.state.slots import should_task_run
@@ -15,22 +16,44 @@ from manager.store.base import StoreView
 def describe_serving(view: StoreView, stack: Stack) -> list[dict[str, Any]]:
     """Return each `Revision` that serves, oldest first, with its `Source` and `Services`."""
     running: list[tuple[Revision, str]] = []
+    for key, service, progress in _list_servers(view, stack):
+        if not service.stopped:
+            running += [(revision, key) for revision in _find_service_revisions(view, stack, service, progress)]
+    return [
+        {"Revision": revision.number, "Source": find_latest_deploy(stack, revision).source, "Services": sorted(keys)}
+        for revision, keys in _group_by_oldest_revision(running)
+    ]
+
+
+def find_running_source(view: StoreView, stack: Stack, keys: Collection[str]) -> RevisionSource | None:
+    """Return the newest commit that is in effect for these services, or for the stack if they are all migrations."""
+    running = [(find_running_revision(stack, service), key) for key, service, _ in _list_servers(view, stack)]
+    groups = _group_by_oldest_revision(running)
+    for revision, members in reversed(groups):
+        if not members.isdisjoint(keys):
+            return revision.source
+    newest = groups[-1][0] if groups else stack.current_revision
+    return newest.source
+
+
+def _list_servers(view: StoreView, stack: Stack) -> Iterator[tuple[str, Service, ServiceProgress]]:
     for key, progress in stack.current_revision.progress.items():
         service = view.get(Service, progress.service_id)
-        if service and not service.stopped and not is_migration(progress):
-            running += [(revision, key) for revision in _find_service_revisions(view, stack, service, progress)]
+        if service and not is_migration(progress):
+            yield key, service, progress
 
-    # A database that a failed deploy left unchanged must not make the failed commit appear to serve.
-    serving: dict[int, Revision] = {}
-    services: dict[int, set[str]] = {}
+
+def _group_by_oldest_revision(running: list[tuple[Revision, str]]) -> list[tuple[Revision, set[str]]]:
+    """Group service keys so that a database which a failed deploy left unchanged does not make that commit appear to serve."""
+    groups: list[tuple[Revision, set[str]]] = []
     for revision, key in sorted(running, key=lambda pair: pair[0].number):
-        oldest = next((each for each in serving.values() if _has_same_version(each, revision, key)), revision)
-        serving[oldest.number] = oldest
-        services.setdefault(oldest.number, set()).add(key)
-    return [
-        {"Revision": number, "Source": find_latest_deploy(stack, revision).source, "Services": sorted(services[number])}
-        for number, revision in serving.items()
-    ]
+        for oldest, keys in groups:
+            if oldest.number == revision.number or _has_same_version(oldest, revision, key):
+                keys.add(key)
+                break
+        else:
+            groups.append((revision, {key}))
+    return groups
 
 
 def _find_service_revisions(

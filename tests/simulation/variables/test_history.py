@@ -1,8 +1,11 @@
 """Tests the history, the advice and the retries of a stack that follows a repository."""
 
 import pytest
+from msgspec.structs import replace
 
+from common.model import Service
 from common.model.account import ClusterCredentials, ClusterCredentialsSpec
+from common.model.web import RequestFailure
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
@@ -101,3 +104,33 @@ def test_project_option_names_the_stack(laptop: Checkout) -> None:
     assert laptop.service()["Stopped"]
     laptop.shoal("start -p shop")
     assert "Removing service shop_web" in laptop.shoal("stack rm -p shop")
+
+
+@pytest.mark.parametrize("variable", ["SHARED", "DB_ONLY"])
+def test_applied_variable_does_not_make_a_failed_commit_appear_to_serve(laptop: Checkout, variable: str) -> None:
+    def files(image: str) -> dict[str, str]:
+        web = f"{{image: '{image}', restart: always, environment: [SHARED]}}"
+        db = "{image: db, restart: always, environment: [SHARED, DB_ONLY]}"
+        return {"compose.yaml": f"services: {{web: {web}, db: {db}}}"}
+
+    push(laptop, files("app:2"))
+    good = laptop.cluster.get(STACK_PATH)["Commit"]
+    push(laptop, files("crash"), code=1)
+    laptop.shoal(f"env set -p shop {variable}=new --apply")
+
+    assert laptop.container()["Image"].startswith("app:2")
+    assert {each["Source"]["Commit"] for each in laptop.cluster.get(STACK_PATH)["Serving"]} == {good}
+
+
+def test_sync_and_rollback_warn_about_failing_requests(laptop: Checkout) -> None:
+    def files(image: str) -> dict[str, str]:
+        return {"compose.yaml": f"services: {{web: {{image: '{image}', x-shoal: {{web: 'shop.internal:80'}}}}}}"}
+
+    push(laptop, files("app:2"))
+    world = laptop.cluster.world
+    (web,) = world.view.find(Service, "name", "shop_web")
+    failure = RequestFailure(since=world.view.now, failed=50, total=50)
+    world.commit(PutObject(replace(web, request_failures={"shop.internal": failure})))
+
+    assert "most requests have failed" in push(laptop, files("app:3"))
+    assert "most requests have failed" in laptop.shoal("rollback -p shop")
