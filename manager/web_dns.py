@@ -27,7 +27,7 @@ RECHECK_INTERVAL = 5.0  # minimum seconds between rechecks, because the dashboar
 MAX_RESULT_AGE = 60.0  # seconds for which `refresh` reuses a result that is not a definite failure
 REFRESH_TIMEOUT = PROBE_TIMEOUT + 1  # seconds; enough to notice a firewall that drops packets
 _NAME_NOT_FOUND_ERRORS = (socket.EAI_NONAME, socket.EAI_NODATA)
-_CLOUDFLARE_CANNOT_CONNECT = ("521", "522", "523")  # HTTP statuses
+_CLOUDFLARE_CANNOT_CONNECT = ("521", "522", "523", "525")  # HTTP statuses
 _CLOUDFLARE_REJECTS_CERTIFICATE = "526"
 _HTTPS_PROBE_TIMEOUT = PROBE_TIMEOUT / 2  # seconds; both probes of an address must fit in one recheck
 _MAX_LISTED_NODES = 3  # node addresses listed in a message
@@ -152,7 +152,10 @@ async def _check_address(
 def _redirect_loop_problem(result: ProbeResult) -> HostnameProblem:
     if result.is_from_cloudflare:
         front = "Cloudflare"
-        hint = "change Cloudflare's SSL/TLS encryption mode from Flexible to Full (strict)"
+        hint = (
+            "change Cloudflare's SSL/TLS encryption mode from Flexible to Full (strict); "
+            "with a Tunnel, list the address of cloudflared in `shoal web update --trusted`"
+        )
     else:
         front = "a proxy in front of the cluster"
         hint = f"make it forward to port {HTTPS_PORT}, or send X-Forwarded-Proto and list it in `shoal web update --trusted`"
