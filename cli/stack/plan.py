@@ -49,6 +49,7 @@ class Plan(TypedDict):
     Notes: NotRequired[list[str]]
     IndirectRestarts: NotRequired[dict[str, int]]  # the notes explain them
     NoStart: NotRequired[bool]
+    RestoredVariables: NotRequired[list[str]]
     Import: NotRequired[dict[str, Any]]  # a ComposeImport
     Variables: NotRequired[dict[str, str]]  # the source of each, added by the client
 
