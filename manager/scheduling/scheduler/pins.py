@@ -9,7 +9,8 @@
 While a stack is being imported from Docker Compose, that node takes precedence.
 
 A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty
-anonymous volumes, or else that of the other loopback ports of its stack, or else one that suits its whole group.
+anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
+its whole group.
 """
 
 from __future__ import annotations
@@ -44,7 +45,13 @@ from manager.state.slot_pins import (
 )
 from manager.state.slot_volumes import slot_volume_paths
 from manager.state.slots import should_task_run
-from manager.state.volumes import find_volume_placement, is_node_ready, services_pinned_to_volume, slot_of_volume
+from manager.state.volumes import (
+    find_volume_placement,
+    is_node_ready,
+    nodes_with_volume,
+    services_pinned_to_volume,
+    slot_of_volume,
+)
 from manager.store.base import StoreView
 
 
@@ -160,6 +167,11 @@ def _prefer_group_node(view: StoreView, group: ColocationGroup, assigned: Mappin
         locations = (pin.node_id for pin in _member_locations(view, extended, assigned))
         in_use = next((id for id in locations if id in suitable), "")
         return NodeAffinity(preferred=frozenset((in_use,)) if in_use else suitable)
+
+    placements = filter(None, (find_volume_placement(view, name) for name in group.volumes))
+    primaries = {each.move_target or each.primary for each in placements if nodes_with_volume(view, each.spec.name, "")}
+    if primaries and (suitable := _nodes_for_whole_group(view, group) & primaries):
+        return NodeAffinity(preferred=suitable)  # a new volume on another node would make the existing ones move
 
     others = group.services[1:]
     if others and (group.written_paths or any(map(_needs_certain_nodes, others))):

@@ -69,6 +69,7 @@ SEQUENCES = {
     "import next to an earlier stack's volume": (
         "edit uploads web; up; down; edit volume data2; import 0 none 0; import 2 none 0"
     ),
+    "new database volume in a group": "edit uploads shared; edit storage database; up; edit volume data2; planned-up",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
