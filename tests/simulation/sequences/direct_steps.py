@@ -89,7 +89,7 @@ class DirectSteps:
         after = self._user.deployed(f"&status=true&revision={revision['Number']}")
         for role, service in after.items():
             old = container_of(before[role]["Spec"]["TaskTemplate"])
-            was_current = "|".join(old[: len(ENVIRONMENT_FIELDS)]) in json.dumps(revision["Project"])
+            was_current = json.dumps("|".join(old[: len(ENVIRONMENT_FIELDS)])) in json.dumps(revision["Project"])
             if was_current and old != container_of(service["Spec"]["TaskTemplate"]):
                 require(service["Progress"]["State"] != "stable", "rollback-is-recorded", service["Progress"])
 
