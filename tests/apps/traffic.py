@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from threading import Event
 
-from tests.apps.visitors import REQUEST_ERRORS, REQUEST_TIMEOUT
+from tests.apps.visitors import HELD_REQUEST_TIMEOUT, REQUEST_ERRORS
 
 REQUESTS_PER_SECOND = 5
 
@@ -46,7 +46,7 @@ def send_traffic(request: Callable[[], object]) -> Iterator[Traffic]:
         while not is_over.wait(1 / REQUESTS_PER_SECOND):
             calls.append(pool.submit(record_request))
 
-    with ThreadPoolExecutor(REQUESTS_PER_SECOND * REQUEST_TIMEOUT) as pool:
+    with ThreadPoolExecutor(REQUESTS_PER_SECOND * HELD_REQUEST_TIMEOUT) as pool:
         submitter = pool.submit(submit_requests)
         try:
             yield traffic

@@ -7,11 +7,13 @@ from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from urllib.parse import urlencode, urlsplit
+from uuid import uuid4
 from xml.parsers.expat import ExpatError
 
 import aiohttp
 
 REQUEST_TIMEOUT = 30  # seconds
+HELD_REQUEST_TIMEOUT = 60  # seconds; as long as a route holds a request
 REQUEST_ERRORS = (OSError, HTTPException, aiohttp.ClientError)
 
 
@@ -42,9 +44,9 @@ class Visitor:
     def close(self) -> None:
         pass
 
-    def _request(self, path: str, body: str | None = None) -> str:
+    def _request(self, path: str, body: str | None = None, timeout: float = REQUEST_TIMEOUT) -> str:
         headers = {"Host": self._hostname, "Content-Type": "application/x-www-form-urlencoded"}
-        with closing(HTTPConnection(self._address(), self._port, timeout=REQUEST_TIMEOUT)) as connection:
+        with closing(HTTPConnection(self._address(), self._port, timeout=timeout)) as connection:
             connection.request("GET" if body is None else "POST", path, body, headers)
             response = connection.getresponse()
             text = response.read().decode()
@@ -63,8 +65,8 @@ class CeleryVisitor(Visitor):
 
 class PhpVisitor(Visitor):
     def request_work(self) -> None:
-        """Send a request that takes a while, and that no proxy retries."""
-        self._request("/", "work=1")
+        """Send a request that takes a while, and that no proxy retries. The paths differ, since one broken URL is no outage."""
+        self._request(f"/orders/{uuid4()}", "work=1", timeout=HELD_REQUEST_TIMEOUT)
 
 
 class WordPressVisitor(Visitor):
