@@ -106,6 +106,10 @@ class RowVolume(SimulatedVolume):
         self._rows.append(rows)
         self.data[node] = NodeData(self.placement.epoch, len(self._rows) - 1)
 
+    def remove(self) -> None:
+        self.data.clear()
+        self._handoff_count = 0  # a real node forgets its handover too
+
     def copy_rows(self, node: str, rows: frozenset[str]) -> None:
         """Fill the volume before it has a placement."""
         self._rows.append(rows)
@@ -334,7 +338,7 @@ class World(Simulation):
     def _remove_volume(self, volume: RowVolume) -> None:
         if volume.writers():
             return
-        volume.data.clear()
+        volume.remove()
         volume.report_state()
         if requests := self.view.find(Volume, "name", volume.name):
             self.commit(*map(DeleteObject, requests))
