@@ -272,10 +272,10 @@ class World(Simulation):
         return [*site, *self.find_serving(stack, "proxy")] if site else []
 
     def _is_unrecorded_backend(self, stack: str) -> bool:
-        """Return whether the site is behind a proxy and has never been updated, or has had no role since 0.3.0. It stops first."""
+        """Return whether the site is behind a proxy, but has no role yet. Only an update of a working version records one."""
         for site in self._find_services(stack, "web"):
-            is_from_older_release = site.id in self._upgraded_services and site.policy.backend is None
-            if not site.spec.web and (is_from_older_release or not site.respecified_at):
+            must_have_role = site.fallback is not None and site.id not in self._upgraded_services
+            if not site.spec.web and site.policy.backend is None and not must_have_role:
                 return True
         return False
 
