@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import struct
 from contextlib import suppress
@@ -15,6 +16,7 @@ KEEPALIVE_SETTINGS = (
 )
 
 MAX_RETRANSMITS = 5  # with exponential backoff, a few seconds in total
+_WATCH_INTERVAL = 1.0  # seconds
 
 
 def enable_keepalive(connection: socket.socket) -> None:
@@ -30,6 +32,25 @@ def keepalive_socket(info: tuple[Any, ...]) -> socket.socket:
     sock = socket.socket(*info[:3])
     enable_keepalive(sock)
     return sock
+
+
+def watched_socket(info: tuple[Any, ...]) -> socket.socket:
+    """Like `keepalive_socket`, but the connection also ends if the peer dies while data is in flight.
+
+    TCP_USER_TIMEOUT would also end the connections of a peer that merely reads slowly.
+    """
+    sock = keepalive_socket(info)
+    _shut_down_when_unresponsive(sock)
+    return sock
+
+
+def _shut_down_when_unresponsive(connection: socket.socket) -> None:
+    if is_peer_unresponsive(connection):
+        reset_on_close(connection)
+        with suppress(OSError):  # the kernel has just given up too
+            connection.shutdown(socket.SHUT_RDWR)
+    elif connection.fileno() >= 0:
+        asyncio.get_running_loop().call_later(_WATCH_INTERVAL, _shut_down_when_unresponsive, connection)
 
 
 def is_peer_unresponsive(connection: socket.socket) -> bool:

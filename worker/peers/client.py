@@ -11,7 +11,7 @@ import msgspec
 
 from common.errors import Unavailable, error_from_status
 from common.net.internal_http import create_internal_session
-from common.net.keepalive import keepalive_socket
+from common.net.keepalive import watched_socket
 from common.reasons import ERROR_CODE_HEADER, ErrorCode
 from worker.host.http_pool import SharedHttpSession
 from worker.membership.membership import NodeMembership
@@ -62,7 +62,7 @@ def _error_message(body: bytes) -> str:
 
 def _create_session() -> aiohttp.ClientSession:
     """Create a session with TCP keepalive: some responses take an hour, so only the kernel can detect that a peer has died."""
-    connector = aiohttp.TCPConnector(socket_factory=keepalive_socket)
+    connector = aiohttp.TCPConnector(socket_factory=watched_socket)
     return create_internal_session(
         connector, connect_timeout=CONNECT_TIMEOUT, auto_decompress=False, read_bufsize=1 << 20
     )
