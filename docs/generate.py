@@ -36,8 +36,8 @@ environment, and the environment overrides the file.
 
 The configuration file is `/etc/shoal/shoald.toml`. `--config FILE` or `SHOAL_CONFIG_FILE` selects another one.
 
-`shoald --check` validates the settings, checks that the required programs are installed, prints the settings and exits.
-If it finds a problem, it reports it and exits with code 1. `shoald --version` prints the version, and `shoald --help` lists the settings.
+`shoald --check` validates the settings, checks that the required programs are installed, and exits with code 1 if it finds a problem.
+`shoald --version` prints the version, and `shoald --help` lists the settings.
 
 | setting | default | description |
 |---|---|---|
@@ -77,8 +77,8 @@ other object gets the same response as a request for an object that does not exi
 | see | read; values that may be secret are hidden from `view` |
 | shared | use, if an admin has shared the object with all stacks through the label `shoal.shared` |
 
-| object | `deploy`: own stacks | `deploy`: other stacks | `view` | `metrics` | API paths |
-|---|---|---|---|---|---|
+| object | `deploy`: own stacks | `deploy`: other stacks | `view` | `metrics` |
+|---|---|---|---|---|
 """
 ENDPOINTS_INTRO = """# Permissions by endpoint
 
@@ -110,8 +110,11 @@ def pages() -> dict[str, str]:
 def _format_permission_rows() -> Iterator[str]:
     for kind in KIND_PERMISSIONS:
         cells = (kind.own, kind.others, kind.view, kind.metrics)
+        if set(cells) == {NO_ACCESS}:
+            continue
+
         marks = " | ".join("" if cell == NO_ACCESS else cell for cell in cells)
-        yield f"| {kind.name} | {marks} | {', '.join(f'`{path}`' for path in kind.paths)} |\n"
+        yield f"| {kind.name} | {marks} |\n"
 
 
 def _format_endpoint_rows() -> Iterator[str]:
@@ -128,6 +131,9 @@ def _format_endpoint_rows() -> Iterator[str]:
 def _format_renamed_rows() -> Iterator[str]:
     tables = [table for table in vars(renamed).values() if isinstance(table, renamed.RenamedKeys)]
     for table in (*tables, *renamed.FLAGS):
+        if table is renamed.NO_RENAMES:
+            continue
+
         pairs = ", ".join(f"`{old}` → `{new}`" for old, new in table.current_by_old.items())
         yield f"| {table.place} | {pairs} |\n"
 
