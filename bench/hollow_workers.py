@@ -28,6 +28,7 @@ from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.dialer import ManagerDialer
 from worker.agent.logs import TaskLogSender
+from worker.agent.process_scan import ProcessScan, SharedSockets
 from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.runtime.base import LogLine, LogReader
 
@@ -82,6 +83,12 @@ class HollowHost:
 
     def list_resolved_vips(self, task_id: str) -> set[str]:
         return set()
+
+    async def scan_processes(self, task_id: str) -> ProcessScan:
+        return ProcessScan()
+
+    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
+        return SharedSockets()
 
     async def is_busy(self, task_id: str) -> bool:
         return False

@@ -24,12 +24,14 @@ class UpdatePolicy(Spec, frozen=True, kw_only=True):
 class BackendRole(Spec, frozen=True, kw_only=True):
     """Records that an exposed service uses the service, which listened on `ports` before its update.
 
-    `frontends` holds the IDs of the reverse proxies whose routes wait while it has no task.
+    `frontends` holds the IDs of the reverse proxies whose routes wait while it has no task. With `holds_ports`, their published
+    ports wait too, because a proxy would not wait at its VIP.
     """
 
     frontends: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     can_overlap: bool = False
+    holds_ports: bool = False
 
 
 class ServicePolicy(Spec, frozen=True, kw_only=True):

@@ -70,14 +70,17 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
 class NetworkUse(Spec, frozen=True, kw_only=True):
     """Lists the TCP `ports` on which a task listens, and the IDs of the services whose names it has looked up.
 
-    `listening_since` is when it opened the last of these ports. The record remains after the task has stopped.
+    `listening_since` is when it opened the last of these ports and finished starting. The record remains after the task has stopped.
     """
 
     ports: tuple[int, ...] = ()
     listening_since: datetime | None = None
     upstreams: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()  # see common/programs.py
+    socket_mounts: tuple[str, ...] = ()  # targets of the mounts in which it listens on a Unix socket
 
 
+UNIX_SOCKET_PORT = 0  # among a backend's ports, stands for a Unix socket in a mount
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 # Managers and clients of version 0.3.0 match these texts. Later ones read `TaskStatus.reason`.
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running

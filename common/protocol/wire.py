@@ -89,6 +89,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     web: list[WebRoute] = []
     scales_from_zero: bool = msgspec.field(name="wakes", default=False)
     awaits_replacement: bool = False
+    holds_ports: bool = False  # new TCP connections to `ports` wait for a backend behind the service
     backends: list[Backend] = []
     stack: str = ""
 

@@ -17,7 +17,7 @@ from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
-from manager.state.backends.hold import awaits_backend, frontend_ids, is_backend, is_backend_held
+from manager.state.backends.hold import are_ports_held, awaits_backend, frontend_ids, is_backend, is_backend_held
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_job, is_on_lost_node
@@ -60,6 +60,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         web=web,
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
         awaits_replacement=holds_routes or holds_vip,
+        holds_ports=bool(ports) and are_ports_held(view, service),
         backends=backends,
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )

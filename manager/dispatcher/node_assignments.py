@@ -248,6 +248,8 @@ class NodeAssignments:
         endpoint = self._subscriptions.endpoint(view, id) if on_network else None
         if endpoint and endpoint.web and self._is_server:
             endpoint = endpoints.without_automatic_route(view, endpoint)
+        if endpoint and endpoint.holds_ports and not self._supports_backend_ports:
+            endpoint = replace(endpoint, holds_ports=False)
         return endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:

@@ -13,6 +13,7 @@ from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, BackendRole, ServicePolicy, UpdatePolicy
+from manager.state.software import must_run_alone
 from manager.state.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 
 
@@ -32,6 +33,8 @@ def resolve_policy(spec: ServiceSpec, backend: BackendRole | None = None) -> Ser
     is_guarded = runtime_policy(spec.labels).guards_updates
     has_own_route = bool(spec.web and route_ports(spec))  # Docker's clients do not set `web`
     avoids_downtime = has_own_route or (is_guarded and is_exposed(spec)) or bool(backend and backend.can_overlap)
+    if is_guarded and must_run_alone(spec):
+        avoids_downtime = False
     default_order = START_FIRST if avoids_downtime and _can_overlap_tasks(spec) else STOP_FIRST
 
     if spec.update_config:

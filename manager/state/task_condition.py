@@ -7,7 +7,6 @@ Compose, because killing a migration or a data conversion does more harm than wa
     unhealthy, and does not listen      is left alone until the deadline
     unhealthy, but listens              fails, unless it writes to a volume: it may be loading data
     exits                               is retried under its restart policy, and fails at MAX_CONSECUTIVE_EXITS
-    exits after a long attempt          fails if visitors have no other task
     exits while a dependency starts     is retried
     exits while its whole stack starts  is retried, because not every dependency is declared
 """
@@ -32,6 +31,7 @@ from manager.state.slots import (
     should_task_run,
     timedelta_from_ns,
 )
+from manager.state.specs import is_rolling_back
 from manager.state.task_counts import count_service_tasks, tasks_in_phase
 from manager.state.volumes import find_volume_wait, pinned_volume_names, single_writer_volume
 from manager.store.base import StoreView
@@ -40,9 +40,8 @@ from manager.store.indices import slot_key
 MAX_CONSECUTIVE_EXITS = 3
 # Assumed for a dependency that has no health check and no published port.
 DEPENDENCY_STARTUP_TIME = timedelta(seconds=90)
-# Applies instead during an outage, from when the dependency listens again. A database may reject its first clients.
+# Applies instead during an outage, from when the dependency listens again and is idle. A database may reject its first clients.
 DEPENDENCY_WARMUP_TIME = timedelta(seconds=5)
-MAX_RETRIED_OUTAGE = timedelta(seconds=20)  # of one attempt
 STACK_STARTUP_TIME = timedelta(seconds=30)
 
 
@@ -125,18 +124,15 @@ def _is_exit_retried(view: StoreView, service: Service, task: Task, started_at: 
         return False
     if started_at and view.now < started_at + STACK_STARTUP_TIME:
         return True
-
-    started_at = started_at or (service.update_status and service.update_status.started_at) or EPOCH
-    is_outage = _is_update_outage(view, service)
-    is_costly = is_outage and _failed_slowly(view, task, started_at)
-    if task.consecutive_restarts + 1 < MAX_CONSECUTIVE_EXITS and not is_costly:
+    if task.consecutive_restarts + 1 < MAX_CONSECUTIVE_EXITS:
         return True
 
+    started_at = started_at or (service.update_status and service.update_status.started_at) or EPOCH
     if task.created_at - started_at >= timedelta_from_ns(service_policy(service).ready_timeout):
         return False
     deployed_at = (service.fallback and service.fallback.since) or started_at
     dependencies = _find_dependencies(view, service)
-    return any(_was_starting(view, other, task, deployed_at, is_outage=is_outage) for other in dependencies)
+    return any(_was_starting(view, other, service, task, deployed_at) for other in dependencies)
 
 
 def _is_update_outage(view: StoreView, service: Service) -> bool:
@@ -144,14 +140,6 @@ def _is_update_outage(view: StoreView, service: Service) -> bool:
     if service.fallback is None or service_policy(service).update.failure_action != "rollback":
         return False
     return serves_requests(service) and not count_service_tasks(view, service).running
-
-
-def _failed_slowly(view: StoreView, task: Task, started_at: datetime) -> bool:
-    """Measure from the predecessor's exit, because a task that never became ready has no start time."""
-    if task.status.reason != Reason.NONZERO_EXIT:
-        return False
-    exits = [earlier.status.timestamp for earlier in _find_earlier_tasks(view, task)]
-    return task.status.timestamp - max(task.created_at, started_at, *exits) >= MAX_RETRIED_OUTAGE
 
 
 def _find_earlier_tasks(view: StoreView, task: Task) -> list[Task]:
@@ -173,7 +161,7 @@ def _image_without_digest(service: Service) -> str:
     return (service.spec.task_template.container_spec or ContainerSpec()).image.partition("@")[0]
 
 
-def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at: datetime, *, is_outage: bool) -> bool:
+def _was_starting(view: StoreView, dependency: Service, service: Service, task: Task, deployed_at: datetime) -> bool:
     """Return whether the dependency may not have accepted connections at some point in the life of `task`."""
     if dependency.stopped or is_job(dependency):
         return False
@@ -185,6 +173,8 @@ def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at:
         return True
 
     newest = next(tasks_in_phase(view, dependency, "running"), None)
+    if newest and _delays_rollback(newest, service, task):
+        return True
     if newest is None or newest.status.up_since is None or newest.status.up_since < deployed_at:
         return False
     # Only an update records when a slow task became healthy. In an import, that is the task's last change.
@@ -192,9 +182,17 @@ def _was_starting(view: StoreView, dependency: Service, task: Task, deployed_at:
     ready_at = max(newest.status.up_since, healthy_at or EPOCH)
     if _reports_readiness(dependency, newest):
         return task.created_at <= ready_at
-    if is_outage and (reopened_at := _find_reopening_time(view, newest)):
+    if _is_update_outage(view, service) and (reopened_at := _find_reopening_time(view, newest)):
         return task.created_at <= max(ready_at, reopened_at) + DEPENDENCY_WARMUP_TIME
     return task.created_at <= ready_at + DEPENDENCY_STARTUP_TIME
+
+
+def _delays_rollback(dependency_task: Task, service: Service, task: Task) -> bool:
+    """Return whether a restored task met a dependency that was still starting, however long ago that began."""
+    report = dependency_task.status.network_use
+    if not is_rolling_back(service) or service.fallback or report is None or not report.ports:
+        return False
+    return report.listening_since is None or task.created_at <= report.listening_since
 
 
 def _find_reopening_time(view: StoreView, task: Task) -> datetime | None:

@@ -24,6 +24,7 @@ from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSock
 from common.protocol.wire import Assignments
 from common.protocol.wire import MembershipUpdate as MembershipMessage
 from worker.agent.base import ContainerPhase, ObservedContainer
+from worker.agent.process_scan import ProcessScan, SharedSockets
 from worker.runtime.base import LogLine, LogReader
 
 
@@ -124,6 +125,12 @@ class FakeHost:
 
     def list_resolved_vips(self, task_id: str) -> set[str]:
         return set()
+
+    async def scan_processes(self, task_id: str) -> ProcessScan:
+        return ProcessScan()
+
+    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
+        return SharedSockets()
 
     async def is_busy(self, task_id: str) -> bool:
         return False

@@ -3,21 +3,23 @@
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Service, Task, TaskState
 from common.model.task import NetworkUse
 from common.reasons import Reason
-from manager.dispatcher.endpoints import endpoint_id
+from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.stacks.planner import plan_deploy
 from manager.stacks.translate import prepare_deployment
 from manager.state.backends.hold import MAX_HOLD_TIME, awaits_backend, is_backend_held
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
-from manager.store.base import CommitEvent
+from manager.store.base import CommitEvent, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.worker import Behavior, Fault
+from worker.agent.network_watch import NetworkObservation, merge_network_use
 
 ROUTE = {"x-shoal": {"web": "shop.example.com:80"}}
 UPLOADS = {"volumes": ["uploads:/uploads"]}
@@ -27,6 +29,7 @@ TICK = 0.5  # seconds
 def define(listens: str = "9000", uses: str = "", start: float = 3, exits: float = 0, **keys: object) -> dict:
     """Return a service whose environment tells the simulation how its containers behave."""
     environment = {"LISTENS": listens, "USES": uses, "START": str(start), "EXITS": str(exits)}
+    environment |= {"RUNS": keys.pop("runs", ""), "SOCKETS": keys.pop("sockets", "")}
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, **keys.pop("deploy", {})}
     return {"image": "example", "restart": "always", "environment": environment, "deploy": deploy, **keys}
 
@@ -38,6 +41,7 @@ class Shop(Simulation):
     """Counts the seconds for which `app` is down, and for which requests wait for it."""
 
     def __init__(self, **services: dict) -> None:
+        self.rejects_app = False  # its database does, so every version exits
         self._subscriptions = SubscriptionIndex()
         super().__init__()
         self.add_node("node")
@@ -63,12 +67,19 @@ class Shop(Simulation):
         settings = dict(entry.split("=") for entry in container.env)
         upstreams = tuple(self.named(key).id for key in settings["USES"].split())
         exits_after = float(settings["EXITS"])
+        if self.rejects_app and task.service_id == self.named("app").id:
+            exits_after = exits_after or float(settings["START"])
         fault = Fault(TaskState.STARTING, exits_after, error="exit 1", reason=Reason.NONZERO_EXIT)
         return Behavior(
             fault=fault if exits_after else None,
             is_stateless=not container.mounts and "declares-volume" not in container.image,
             start_time=float(settings["START"]),
-            network_use=NetworkUse(ports=tuple(map(int, settings["LISTENS"].split())), upstreams=upstreams),
+            network_use=NetworkUse(
+                ports=tuple(map(int, settings["LISTENS"].split())),
+                upstreams=upstreams,
+                programs=tuple(settings["RUNS"].split()),
+                socket_mounts=tuple(settings["SOCKETS"].split()),
+            ),
         )
 
     def deploy(self, **changed: dict) -> dict[str, str]:
@@ -190,8 +201,8 @@ def test_slow_migration_completes_but_requests_stop_waiting_for_it() -> None:
 
 @pytest.mark.parametrize(
     ("reopened", "exits", "least", "most"),
-    [("4369 5672", 0.5, 0, 15), ("4369 5672", 30, 30, 70), ("4369", 0.5, 85, 110)],
-    ids=["dependency listens", "slow attempt during warm-up", "dependency is still starting"],
+    [("4369 5672", 0.5, 0, 15), ("4369", 0.5, 85, 110)],
+    ids=["dependency listens", "dependency is still starting"],
 )
 def test_exits_are_excused_until_the_dependency_listens(reopened: str, exits: float, least: int, most: int) -> None:
     broker = {"image": "rabbitmq", "volumes": ["data:/data"], "start": 0}
@@ -202,8 +213,97 @@ def test_exits_are_excused_until_the_dependency_listens(reopened: str, exits: fl
     assert least < shop.downtime <= most
 
 
-def test_slow_failure_is_not_retried_while_the_site_is_down() -> None:
+def test_release_that_times_out_once_on_a_busy_database_is_retried() -> None:
     shop = Shop(nginx=NGINX, app=define(**UPLOADS))
-    shop.deploy(app=define(exits=30, **UPLOADS))
-    assert shop.finish_update() == "rollback_completed"
-    assert shop.downtime < 40
+    shop.rejects_app = True
+    shop.deploy(app=define(start=30, **UPLOADS))
+    for _ in range(35):
+        shop.advance(1)
+
+    shop.rejects_app = False
+    assert shop.finish_update() == "completed"
+
+
+@pytest.mark.parametrize(("seconds", "outcome"), [(80, "completed"), (150, "rollback_completed")])
+def test_site_returns_after_its_database_has_recovered(seconds: int, outcome: str) -> None:
+    database = define("5432", image="postgres", volumes=["data:/data"], start=0)
+    shop = Shop(nginx=NGINX, app=define(depends_on=["db"], **UPLOADS), db=database)
+    shop.rejects_app = True
+    shop.deploy(app=define(image="example:2", depends_on=["db"], **UPLOADS), db=database | {"user": "other"})
+    shop.advance(1)
+
+    def report_database(*, is_starting: bool) -> None:
+        (task,) = shop.running(shop.named("db").id)
+        use = merge_network_use(task.status.network_use, NetworkObservation({5432}, is_starting=is_starting), shop.now)
+        shop.commit(PutObject(replace(task, status=replace(task.status, network_use=use))))
+
+    report_database(is_starting=True)
+    for _ in range(seconds):
+        shop.advance(1)
+    shop.rejects_app = False
+    report_database(is_starting=False)
+    for _ in range(30):
+        shop.advance(1)
+
+    assert shop.running(shop.named("app").id)
+    assert shop.named("app").update_status.state == outcome
+
+
+@pytest.mark.parametrize(
+    ("keys", "order"),
+    [
+        ({"image": "bitnami/redis:7"}, "stop-first"),
+        ({"ports": ["15432:5432"]}, "stop-first"),
+        ({"command": 'sh -c "migrate && celery -A shop worker 2>&1"'}, "stop-first"),
+        ({"command": "php artisan schedule:work"}, "stop-first"),
+        ({"image": "redis", "deploy": {"update_config": {"order": "start-first"}}}, "start-first"),
+        ({"image": "mongo-express"}, "start-first"),
+        ({"image": "pgbouncer", "ports": ["5432:5432"]}, "start-first"),
+        ({"ports": ["9200:9200"]}, "start-first"),
+        ({"command": "celery -A worker flower"}, "start-first"),
+        ({"command": 'sh -c "rails server & sidekiq"'}, "start-first"),
+        ({"command": "node worker.js"}, "start-first"),
+    ],
+)
+def test_published_service_stops_first_only_with_strong_evidence(keys: dict, order: str) -> None:
+    service = define(ports=["9000:9000"]) | keys
+    shop = Shop(jobs=service)
+    assert shop.deploy(jobs=service | {"user": "other"})["shop_jobs"] == order
+
+
+@pytest.mark.parametrize(("programs", "order"), [("nginx", "start-first"), ("fpm nginx php", "stop-first")])
+def test_built_proxy_is_recognized_by_its_programs(programs: str, order: str) -> None:
+    shop = Shop(edge=define("80", uses="store", runs=programs, **ROUTE), store=define())
+    assert shop.deploy(store=define(user="other"))["shop_store"] == order
+
+
+@pytest.mark.parametrize(
+    ("proxy", "backend", "is_held"),
+    [
+        ({"uses": "store"}, {}, True),
+        ({"uses": "store wiki"}, {"runs": "gunicorn python"}, True),
+        ({"uses": "store wiki", "runs": "caddy"}, {}, True),
+        ({"uses": "wiki", "volumes": ["uploads:/run/store:ro"]}, {"listens": "", "sockets": "/uploads"}, True),
+        ({"volumes": ["data:/uploads"]}, {"listens": "", "sockets": "/uploads"}, False),
+        (UPLOADS, {"listens": "", "sockets": "/uploads", "runs": "celery"}, False),
+        ({"depends_on": ["store"]}, {"runs": "puma", "deploy": {"endpoint_mode": "dnsrr"}}, True),
+    ],
+    ids=["only backend", "built server", "short timeout", "socket", "private socket", "worker's socket", "dnsrr"],
+)
+def test_route_waits_for_a_backend_of_any_name(proxy: dict, backend: dict, is_held: bool) -> None:
+    store = define(**backend, **UPLOADS)
+    shop = Shop(edge=define("80", **{"runs": "nginx"} | proxy, **ROUTE), store=store, wiki=define())
+    assert shop.deploy(store=store | {"user": "other"})["shop_store"] == "stop-first"
+    shop.advance(1)
+    assert awaits_backend(shop.view, shop.named("edge")) == is_held
+
+
+@pytest.mark.parametrize(("program", "is_held"), [("caddy", True), ("nginx", False)])
+def test_published_port_waits_only_if_the_proxy_would_time_out(program: str, is_held: bool) -> None:
+    shop = Shop(edge=define("443", uses="app", runs=program, ports=["8443:443"]), app=define(**UPLOADS))
+    ingress = endpoint_id(shop.named("edge").id, "ingress")
+    shop.deploy(app=define(image="example:2", **UPLOADS))
+    shop.advance(1)
+    assert build_service_endpoint(shop.view, ingress).holds_ports == is_held
+    shop.advance(5)
+    assert not build_service_endpoint(shop.view, ingress).holds_ports

@@ -6,7 +6,7 @@ Each event is handled synchronously on the event loop, so the reconciler sees on
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from functools import partial
 
@@ -18,7 +18,7 @@ from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.executor import TaskActionExecutor
 from worker.agent.loading_watch import LoadingWatcher
 from worker.agent.metrics import SessionMetrics
-from worker.agent.network_watch import NetworkUseWatcher
+from worker.agent.network_watch import NetworkObservation, NetworkUseWatcher
 from worker.agent.outbox import TaskStatusOutbox
 from worker.agent.port_watch import PortWatcher, published_target_ports
 from worker.agent.reconciler import TaskReconciler
@@ -100,8 +100,8 @@ class TaskAgent:
     async def watch_network_use(self) -> None:
         await self._network_watcher.run()
 
-    def _report_network_use(self, task_id: str, ports: Collection[int], upstreams: Collection[str]) -> None:
-        self._reconciler.record_network_use(task_id, ports, upstreams, datetime.now(UTC))
+    def _report_network_use(self, task_id: str, seen: NetworkObservation) -> None:
+        self._reconciler.record_network_use(task_id, seen, datetime.now(UTC))
         self._outbox.put(self._reconciler.take_status_changes())
 
     async def watch_loading(self) -> None:

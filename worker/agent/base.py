@@ -16,6 +16,7 @@ from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
 from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
 from common.protocol.wire import Assignments, LogRequest, MembershipUpdate
+from worker.agent.process_scan import ProcessScan, SharedSockets
 from worker.runtime.base import LogLine, LogReader
 
 
@@ -78,6 +79,12 @@ class TaskContainerHost(Protocol):
 
     def list_resolved_vips(self, task_id: str) -> set[str]:
         """Return the VIPs that the container has looked up in DNS."""
+
+    async def scan_processes(self, task_id: str) -> ProcessScan:
+        """Describe what the container runs at this moment."""
+
+    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
+        """Describe the container's Unix sockets in its writable mounts."""
 
     async def is_busy(self, task_id: str) -> bool:
         """Return whether the container is using or waiting for a processor or a disk at this moment."""

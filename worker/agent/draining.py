@@ -28,6 +28,7 @@ REQUEST_POLL_INTERVAL = 0.1  # seconds
 MAX_WAIT_WHILE_HELD = 20.0
 MIN_IDLE_TIME = 2.0  # seconds of silence after which a response on a pooled connection counts as complete
 MIN_PAUSE_BETWEEN_REQUESTS = 0.02  # seconds
+PROXY_TRANSIT_TIME = 0.5  # seconds for a request that has passed the route to reach the backend
 _ACTIVE_STATES = (SYN_RECEIVED, ESTABLISHED, FIN_WAIT1)  # in FIN_WAIT1, the end of a response may still be unsent
 
 Send = Callable[[wire.Message], Awaitable[None]]
@@ -51,10 +52,13 @@ async def wait_for_requests(
     Connections from other services do not count, because their pools would stay open until the task stops.
     """
     ingress = (a for a in task.networks_attachments if a.network and a.network.spec.ingress)
-    addresses = {ip_interface(address).ip for attachment in ingress for address in attachment.addresses}
+    interfaces = [ip_interface(address) for attachment in ingress for address in attachment.addresses]
+    addresses = {interface.ip for interface in interfaces}
 
     def is_request(connection: TcpSocket) -> bool:
-        is_routed = connection.local_port in ports and connection.local_address in addresses
+        # A server that has bound its own name receives the proxy's connections at another address.
+        is_from_ingress = any(connection.remote_address in interface.network for interface in interfaces)
+        is_routed = connection.local_port in ports and (connection.local_address in addresses or is_from_ingress)
         return is_routed and connection.state in _ACTIVE_STATES and connection.remote_address not in addresses
 
     with suppress(TimeoutError):
@@ -93,6 +97,15 @@ async def wait_for_backend_requests(host: TaskContainerHost, task: Task, limit: 
                     await host.abort_connections(task.id, can_close)
                 if all(map(_is_idle, connections)):
                     return
+                await asyncio.sleep(REQUEST_POLL_INTERVAL)
+
+
+async def wait_for_socket_requests(host: TaskContainerHost, task: Task, limit: float) -> None:
+    """Wait until a backend's Unix sockets have no connections. The kernel does not show if one is idle, so a pool uses up `limit`."""
+    with suppress(TimeoutError, OSError):
+        async with asyncio.timeout(limit):
+            await asyncio.sleep(PROXY_TRANSIT_TIME)
+            while (await host.read_shared_sockets(task.id)).has_connections:  # noqa: ASYNC110 (there is no event)
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
 
 

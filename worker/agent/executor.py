@@ -10,6 +10,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -19,12 +20,19 @@ from structlog.contextvars import bound_contextvars
 from common.aio.backoff import Backoff
 from common.aio.supervise import describe_failure
 from common.errors import ShoalError
+from common.model.task import UNIX_SOCKET_PORT
 from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
-from worker.agent.draining import request_wait_limit, wait_for_backend_requests, wait_for_requests
+from worker.agent.draining import (
+    request_wait_limit,
+    wait_for_backend_requests,
+    wait_for_requests,
+    wait_for_socket_requests,
+)
 from worker.agent.metrics import SessionMetrics
+from worker.agent.readiness import UNIX_LISTENER
 from worker.network.services.bound_ports import find_bound_listeners
 
 STARTS_PER_CPU = 4
@@ -73,6 +81,8 @@ class TaskActionExecutor:
             await asyncio.sleep(action.delay)
             listeners = await self._list_sockets(action.task_id, listening=True)
             await self.forward_bound_ports(action.task_id, action.ports, listeners)
+            if UNIX_SOCKET_PORT in action.ports and await self._has_shared_socket(action.task_id):
+                listeners = [*listeners, UNIX_LISTENER]
             self.report(TaskActionResult(action=action, listeners=listeners))
             return
         try:
@@ -112,6 +122,8 @@ class TaskActionExecutor:
             waits.append(wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit))
         if task.backend_ports:
             waits.append(wait_for_backend_requests(self.host, task, limit))
+        if UNIX_SOCKET_PORT in task.backend_ports:
+            waits.append(wait_for_socket_requests(self.host, task, limit))
         await asyncio.gather(*waits)
 
     async def forward_bound_ports(self, task_id: str, ports: Collection[int], listeners: Sequence[TcpSocket]) -> bool:
@@ -133,6 +145,11 @@ class TaskActionExecutor:
         except OSError as error:
             log.warning("failed to read the task's sockets", error=str(error))
             return ()
+
+    async def _has_shared_socket(self, task_id: str) -> bool:
+        with suppress(OSError):  # the next check tries again
+            return bool((await self.host.read_shared_sockets(task_id)).mounts)
+        return False
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:
         backoff = Backoff(*RETRY_BACKOFF)

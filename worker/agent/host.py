@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -33,6 +33,7 @@ from worker.agent.images import ensure_task_images
 from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
+from worker.agent.process_scan import ProcessScan, SharedSockets, read_shared_sockets, scan_processes
 from worker.agent.project_mounts import ProjectMountPreparer
 from worker.agent.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.task_volumes import TaskVolumes
@@ -174,11 +175,8 @@ class EngineTaskHost:
             return None
 
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
-        try:
-            container = self.containers.get(self._container_id(task_id))
-        except NotFound:
-            return []
-        if not container.running:
+        container = self._find_running(task_id)
+        if container is None:
             return []
         return await asyncio.to_thread(read_tcp_sockets, process_net_dir(container.state.pid), listening=listening)
 
@@ -200,12 +198,26 @@ class EngineTaskHost:
     def list_resolved_vips(self, task_id: str) -> set[str]:
         return self.networks.list_resolved_vips(self._container_ids.get(task_id, ""))
 
+    async def scan_processes(self, task_id: str) -> ProcessScan:
+        container = self._find_running(task_id)
+        if container is None:
+            return ProcessScan()
+        return await asyncio.to_thread(lambda: scan_processes(_list_pids(container)))
+
+    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
+        container = self._find_running(task_id)
+        if container is None:
+            return SharedSockets()
+        targets = [point.destination for point in container.record.mounts if _can_hold_data(point)]
+        if not targets:
+            return SharedSockets()
+        return await asyncio.to_thread(read_shared_sockets, container.state.pid, targets)
+
     async def is_busy(self, task_id: str) -> bool:
-        try:
-            container = self.containers.get(self._container_id(task_id))
-        except NotFound:
+        container = self._find_running(task_id)
+        if container is None:
             return False
-        return await asyncio.to_thread(_is_container_busy, OciBundleLayout(container.id, container.bundle))
+        return await asyncio.to_thread(lambda: has_busy_thread(_list_pids(container)))
 
     async def remove(self, task_id: str) -> None:
         if (id := self._container_ids.get(task_id)) is not None:
@@ -267,6 +279,13 @@ class EngineTaskHost:
         if task_id not in self._container_ids:
             raise NotFound(f"task {task_id} has no container", ("task", task_id))
         return self._container_ids[task_id]
+
+    def _find_running(self, task_id: str) -> Container | None:
+        try:
+            container = self.containers.get(self._container_id(task_id))
+        except NotFound:
+            return None
+        return container if container.running else None
 
     def _try_inspect(self, task_id: str, id: str) -> ObservedContainer | None:
         try:
@@ -351,6 +370,6 @@ def _with_networks(task: Task, assignments: Assignments) -> Task:
     return msgspec.structs.replace(task, networks_attachments=attachments)
 
 
-def _is_container_busy(bundle: OciBundleLayout) -> bool:
-    cgroup_path = bundle.cgroup_path()
-    return bool(cgroup_path) and has_busy_thread(Cgroup(cgroup_path).pids())
+def _list_pids(container: Container) -> Iterable[int]:
+    cgroup_path = OciBundleLayout(container.id, container.bundle).cgroup_path()
+    return Cgroup(cgroup_path).pids() if cgroup_path else ()

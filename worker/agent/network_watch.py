@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -22,15 +23,31 @@ CHECK_INTERVAL = 0.5  # seconds
 MAX_ROUNDS_BETWEEN_SCANS = 240
 MAX_SCANS_PER_ROUND = 8
 MAX_REPORTED_ITEMS = 64
+STARTUP_ROUNDS = 180  # after these, a busy task is assumed to be serving
 
 
-def merge_network_use(known: NetworkUse, ports: Collection[int], upstreams: Iterable[str], now: datetime) -> NetworkUse:
+class NetworkObservation(NamedTuple):
+    """Holds the result of a scan, or new lookups. The fields are those of `NetworkUse`."""
+
+    ports: Collection[int] = ()
+    upstreams: Collection[str] = ()
+    programs: tuple[str, ...] = ()
+    socket_mounts: tuple[str, ...] = ()
+    is_starting: bool = False
+
+
+def merge_network_use(known: NetworkUse, seen: NetworkObservation, now: datetime) -> NetworkUse:
     """Add an observation. A container without ports may just have exited, so it keeps the earlier ones."""
-    listed = tuple(sorted(ports)[:MAX_REPORTED_ITEMS])
-    if len(listed) > len(known.ports):
+    ports = tuple(sorted(seen.ports)[:MAX_REPORTED_ITEMS])
+    if seen.is_starting:
+        known = replace(known, listening_since=None)
+    elif len(ports) > len(known.ports) or (ports and known.listening_since is None):
         known = replace(known, listening_since=now)
-    all_upstreams = sorted({*known.upstreams, *upstreams})[:MAX_REPORTED_ITEMS]
-    return replace(known, ports=listed or known.ports, upstreams=tuple(all_upstreams))
+
+    if ports or seen.socket_mounts:
+        known = replace(known, ports=ports, socket_mounts=seen.socket_mounts, programs=seen.programs or known.programs)
+    upstreams = sorted({*known.upstreams, *seen.upstreams})[:MAX_REPORTED_ITEMS]
+    return replace(known, upstreams=tuple(upstreams))
 
 
 @dataclass
@@ -38,17 +55,18 @@ class _WatchedTask:
     age: int = 0  # in rounds
     rounds_until_scan: int = 0
     vips: Collection[str] = ()
+    was_busy: bool = True
 
 
 class NetworkUseWatcher:
-    """Checks the tasks that `list_tasks` returns, and is idle while there are none. `report` receives ports and service IDs."""
+    """Checks the tasks that `list_tasks` returns, and is idle while there are none."""
 
     def __init__(
         self,
         host: TaskContainerHost,
         list_tasks: Callable[[], Iterable[str]],
         list_endpoints: Callable[[], Iterable[ServiceEndpoint]],
-        report: Callable[[str, Collection[int], Collection[str]], None],
+        report: Callable[[str, NetworkObservation], None],
     ) -> None:
         self._host = host
         self._list_tasks = list_tasks
@@ -80,7 +98,8 @@ class NetworkUseWatcher:
         vips = self._host.list_resolved_vips(task_id)
         if vips != watched.vips:
             watched.vips = vips
-            self._report(task_id, (), {each.service_id for each in self._list_endpoints() if each.vip in vips})
+            upstreams = {each.service_id for each in self._list_endpoints() if each.vip in vips}
+            self._report(task_id, NetworkObservation(upstreams=upstreams))
 
     def _select_due_scans(self) -> list[str]:
         due = [id for id, watched in self._tasks.items() if watched.rounds_until_scan <= 0]
@@ -89,5 +108,19 @@ class NetworkUseWatcher:
     async def _scan_ports(self, task_id: str, watched: _WatchedTask) -> None:
         watched.rounds_until_scan = min(watched.age // 10, MAX_ROUNDS_BETWEEN_SCANS)
         with suppress(OSError):  # the next scan tries again
-            listeners = await self._host.list_tcp_sockets(task_id, listening=True)
-            self._report(task_id, {each.local_port for each in listeners if not each.local_address.is_loopback}, ())
+            self._report(task_id, await self._observe(task_id, watched))
+
+    async def _observe(self, task_id: str, watched: _WatchedTask) -> NetworkObservation:
+        listeners = await self._host.list_tcp_sockets(task_id, listening=True)
+        ports = {each.local_port for each in listeners if not each.local_address.is_loopback}
+        sockets = await self._host.read_shared_sockets(task_id)
+        if not ports and not sockets.mounts:
+            return NetworkObservation()
+
+        processes = await self._host.scan_processes(task_id)
+        is_busy = watched.age < STARTUP_ROUNDS and await self._host.is_busy(task_id)
+        is_starting = processes.is_recovering or (is_busy and watched.was_busy)  # one busy moment may be a query
+        watched.was_busy = is_busy
+        return NetworkObservation(
+            ports, programs=processes.programs, socket_mounts=sockets.mounts, is_starting=is_starting
+        )

@@ -13,9 +13,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from ipaddress import IPv4Address
 
-from common.model.task import PORT_WAIT_MESSAGE
-from common.net.tcp_sockets import TcpSocket
+from common.model.task import PORT_WAIT_MESSAGE, UNIX_SOCKET_PORT
+from common.net.tcp_sockets import LISTEN, TcpSocket
 from common.reasons import Reason
 from common.text.listening_ports import format_ports
 
@@ -24,6 +25,7 @@ OTHER_PORTS_TIMEOUT = timedelta(
 )  # after the first port opens, so that one dead route cannot block the others
 FEWER_PORTS_TIMEOUT = timedelta(seconds=40)  # applies instead to a backend, whose metrics port may open first
 FIRST_EPHEMERAL_PORT = 32768  # JMX and Erlang listen on a different one after each start
+UNIX_LISTENER = TcpSocket(LISTEN, IPv4Address(0), UNIX_SOCKET_PORT, IPv4Address(0))
 MIN_LISTENING_TIME = timedelta(seconds=5)
 MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 0.05, 1.0  # seconds
 
@@ -68,12 +70,15 @@ class PortReadiness:
 
     def describe_backend_wait(self, ports: Collection[int]) -> str:
         port = min(set(ports) - self.open_ports)
+        if port == UNIX_SOCKET_PORT:
+            return "waiting for a Unix socket in a volume, on which the previous version accepted connections"
         return f"{PORT_WAIT_MESSAGE} {port}, on which the previous version accepted connections"
 
     def describe_backend_timeout(self, ports: Collection[int]) -> str:
+        advice = "check the socket's path" if UNIX_SOCKET_PORT in ports else "listen on 0.0.0.0"
         return (
-            f"timed out {self.describe_backend_wait(ports)}; listen on 0.0.0.0, raise ready_timeout if the application "
-            "needs longer to start, or add a healthcheck if it no longer uses TCP"
+            f"timed out {self.describe_backend_wait(ports)}; {advice}, raise ready_timeout if the application "
+            "needs longer to start, or add a healthcheck if it no longer listens"
         )
 
     def has_finished_starting(self, unhealthy_at: datetime) -> bool:

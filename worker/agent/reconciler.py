@@ -9,7 +9,7 @@ most one action in progress, so its actions run in order.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 
 import msgspec
@@ -20,7 +20,7 @@ from common.protocol.wire import Assignments
 from common.reasons import Reason
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.network_watch import merge_network_use
+from worker.agent.network_watch import NetworkObservation, merge_network_use
 from worker.agent.readiness import PortReadiness
 from worker.agent.rules import (
     TrackedTask,
@@ -185,12 +185,12 @@ class TaskReconciler:
     def list_networked_tasks(self) -> list[str]:
         return [task_id for task_id, tracked in self._tasks.items() if tracked.reports_network_use]
 
-    def record_network_use(self, task_id: str, ports: Collection[int], upstreams: Iterable[str], now: datetime) -> None:
+    def record_network_use(self, task_id: str, seen: NetworkObservation, now: datetime) -> None:
         tracked = self._tasks.get(task_id)
         if tracked is None or not tracked.reports_network_use:
             return
         known = tracked.status.network_use or NetworkUse()
-        merged = merge_network_use(known, ports, upstreams, now)
+        merged = merge_network_use(known, seen, now)
         if merged != known:
             self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, network_use=merged))
 

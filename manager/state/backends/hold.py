@@ -1,15 +1,17 @@
 """Decides when requests wait for a backend whose update has to stop it first.
 
 The routes of its frontends hold new requests, and its VIP delays new connections. The VIP covers published ports, and the requests
-that had already passed the route. It is not enough for a proxy with a short connect timeout.
+that had already passed the route. If the proxy bypasses the VIP or times out quickly, its published ports delay connections too.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import timedelta
 
 from common.compose.names import STACK_LABEL
 from common.model import Service, Task, TaskState
+from common.model.service_policy import BackendRole
 from manager.state.dependencies import is_replacing_tasks
 from manager.state.replacement import is_replacing_task
 from manager.state.slots import should_task_run
@@ -50,5 +52,15 @@ def is_backend_held(view: StoreView, service: Service) -> bool:
 
 
 def awaits_backend(view: StoreView, frontend: Service) -> bool:
-    members = view.find(Service, "stack", frontend.spec.labels.get(STACK_LABEL, ""))
-    return any(frontend.id in frontend_ids(member) and is_backend_held(view, member) for member in members)
+    return any(_find_awaited_roles(view, frontend))
+
+
+def are_ports_held(view: StoreView, frontend: Service) -> bool:
+    return any(role.holds_ports for role in _find_awaited_roles(view, frontend))
+
+
+def _find_awaited_roles(view: StoreView, frontend: Service) -> Iterator[BackendRole]:
+    for member in view.find(Service, "stack", frontend.spec.labels.get(STACK_LABEL, "")):
+        role = member.policy.backend if member.policy else None
+        if role and frontend.id in role.frontends and is_backend_held(view, member):
+            yield role

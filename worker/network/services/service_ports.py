@@ -67,7 +67,10 @@ def _add_port(plan: PublishedPorts, endpoint: ServiceEndpoint, port: PortConfig,
         targets = [(address, number) for address, number in targets if ":" not in address]
         plan.relays[port.published_port] = ProxyProtocolPort(IPV6_TO_IPV4, targets)
     frontend = balance.nft_port_frontend(port.protocol, port.published_port)
-    plan.frontends[frontend] = tuple(f"{address} . {number}" for address, number in targets)
+    if endpoint.holds_ports and port.protocol == "tcp":
+        plan.frontends[frontend] = balance.HELD
+    else:
+        plan.frontends[frontend] = tuple(f"{address} . {number}" for address, number in targets)
 
 
 def _target_port(backend: Backend, port: PortConfig) -> int:

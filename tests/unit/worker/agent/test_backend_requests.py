@@ -1,18 +1,23 @@
 """Tests what a worker reports about backends, and how it holds and drains their requests."""
 
 import asyncio
+import subprocess
 from collections.abc import Callable
+from datetime import timedelta
 from ipaddress import ip_address
+from itertools import chain, repeat
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from common.model import Task, WebRoute
+from common.model import EPOCH, Task, WebRoute
+from common.model.task import NetworkUse
 from common.net.tcp_sockets import LISTEN, ConnectionActivity, ConnectionFilter, TcpSocket
 from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness import virtual_time
 from worker.agent.draining import wait_for_backend_requests
-from worker.agent.network_watch import NetworkUseWatcher
+from worker.agent.network_watch import NetworkObservation, NetworkUseWatcher, merge_network_use
+from worker.agent.process_scan import ProcessScan, SharedSockets, scan_processes
 from worker.network.assembly.cluster import vips_by_network
 from worker.network.services.balance import nft_frontend_update_script
 from worker.proxy.sites import build_proxy_sites, compute_task_weights
@@ -74,15 +79,20 @@ def test_spare_connections_close_with_the_busy_one() -> None:
     assert not pool
 
 
-def test_watcher_reports_lookups_and_reachable_ports_and_slows_down() -> None:
+def watch_task(states: str = "") -> list[NetworkObservation]:
+    """Return the reports of ten minutes. `states` has a letter for each of the first scans: busy, recovering or idle."""
     anywhere = ip_address("0.0.0.0")
     listeners = [TcpSocket(LISTEN, anywhere, 80, anywhere), TcpSocket(LISTEN, ip_address("127.0.0.11"), 53, anywhere)]
     host = Mock(list_tcp_sockets=AsyncMock(return_value=listeners), list_resolved_vips=lambda _: {APP["vip"]})
+    host.read_shared_sockets = AsyncMock(return_value=SharedSockets())
+    host.is_busy = AsyncMock(side_effect=(state == "b" for state in chain(states, repeat("i"))))
+    scans = (ProcessScan(is_recovering=state == "r") for state in chain(states, repeat("i")))
+    host.scan_processes = AsyncMock(side_effect=scans)
     reports = []
 
     async def scenario(_: object) -> None:
         watcher = NetworkUseWatcher(
-            host, lambda: ["t1"], lambda: [ServiceEndpoint(**APP)], lambda *each: reports.append(each)
+            host, lambda: ["t1"], lambda: [ServiceEndpoint(**APP)], lambda _, seen: reports.append(seen)
         )
         watcher.wake()
         with pytest.raises(TimeoutError):
@@ -90,8 +100,39 @@ def test_watcher_reports_lookups_and_reachable_ports_and_slows_down() -> None:
                 await watcher.run()
 
     virtual_time.run(scenario)
-    assert reports[:2] == [("t1", (), {"app"}), ("t1", {80}, ())]
+    return reports
+
+
+def test_watcher_reports_lookups_and_reachable_ports_and_slows_down() -> None:
+    reports = watch_task()
+    assert reports[:2] == [NetworkObservation(upstreams={"app"}), NetworkObservation({80})]
     assert len(reports) < 100
+
+
+@pytest.mark.parametrize(("states", "first_ready_scan"), [("ibib", 0), ("rrr", 3), ("bbibbb", 6)])
+def test_task_counts_as_listening_once_it_is_neither_busy_nor_recovering(states: str, first_ready_scan: int) -> None:
+    known = NetworkUse()
+    for second, seen in enumerate(watch_task(states)[1:]):
+        known = merge_network_use(known, seen, EPOCH + timedelta(seconds=second))
+    assert known.listening_since == EPOCH + timedelta(seconds=first_ready_scan)
+
+
+@pytest.mark.parametrize(
+    ("title", "expected"),
+    [
+        ("nginx: worker process", ProcessScan(("nginx",))),
+        ("php-fpm: pool www", ProcessScan(("fpm", "php"))),
+        ("/usr/bin/python3.12 -m uvicorn celery:app", ProcessScan(("python", "uvicorn"))),
+        ("curl nginx", ProcessScan()),
+        ("postgres: startup recovering 000000010000000000000001", ProcessScan(is_recovering=True)),
+        ("postgres: checkpointer", ProcessScan()),
+    ],
+)
+def test_process_is_recognized_by_its_title(title: str, expected: ProcessScan) -> None:
+    command = [title, "-c", "echo; read line"]
+    with subprocess.Popen(command, executable="/bin/sh", stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        assert scan_processes([process.pid]) == expected
 
 
 @pytest.mark.parametrize("is_held", [False, True])

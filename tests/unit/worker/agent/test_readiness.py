@@ -27,6 +27,7 @@ from tests.harness.wait import until
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase
 from worker.agent.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
+from worker.agent.network_watch import NetworkObservation
 from worker.agent.readiness import FEWER_PORTS_TIMEOUT, OTHER_PORTS_TIMEOUT
 from worker.agent.reconciler import TaskReconciler
 from worker.network.kernel.sock_diag import list_connection_activity
@@ -139,8 +140,9 @@ def ingress_task(**spec: object) -> Task:
 
 
 async def test_stop_waits_only_for_connections_from_the_ingress_network_to_route_ports() -> None:
-    others = [tcp_socket(80, "10.0.1.5", ESTABLISHED), tcp_socket(5432, "10.0.0.5", ESTABLISHED)]
-    polls = [[*others, tcp_socket(80, "10.0.0.5", ESTABLISHED)], others]
+    forwarded = tcp_socket(80, "10.0.1.5", ESTABLISHED)
+    others = [forwarded._replace(remote_address=ip_address("10.0.1.2")), tcp_socket(5432, "10.0.0.5", ESTABLISHED)]
+    polls = [[*others, tcp_socket(80, "10.0.0.5", ESTABLISHED)], [forwarded], others]
 
     async def list_connections() -> list[TcpSocket]:
         return polls.pop(0)
@@ -209,8 +211,8 @@ def test_network_use_outlives_the_container() -> None:
     started.assign(
         replace(started.task, networks_attachments=(attachment,), service_annotations={COMPOSE_MODE_LABEL: "true"})
     )
-    started.reconciler.record_network_use("t1", {9000}, (), NOW)
-    started.reconciler.record_network_use("t1", (), {"db"}, NOW + PORT_TIMEOUT)
+    started.reconciler.record_network_use("t1", NetworkObservation({9000}), NOW)
+    started.reconciler.record_network_use("t1", NetworkObservation(upstreams={"db"}), NOW + PORT_TIMEOUT)
     started.record(started.reconciler.on_container_change("t1", replace(RUNNING, phase=ContainerPhase.EXITED), NOW))
 
     assert started.status.state.terminal
