@@ -58,7 +58,7 @@ def find_backend_problem(
     if port in report.ports and not route.maintenance:
         cause, remedy = explain_closed_ports({port}, report)
         return ServiceProblem(PORT, ERROR, f"the service {cause}", remedy)
-    return find_request_problem(service, route)
+    return find_request_problem(view, service, route)
 
 
 def _is_serving(task: Task) -> bool:

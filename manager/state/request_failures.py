@@ -9,6 +9,7 @@ from common.model import Node, Service, WebRoute
 from common.protocol.checkup import ERROR
 from common.web.failing_requests import ERROR_LOG_NAME
 from common.web.service_routes import explicit_web_routes
+from manager.state.lookup import summarize_names
 from manager.state.problems import ServiceProblem
 from manager.state.progress_lookup import find_service_stack
 from manager.state.slots import desired_replicas
@@ -48,7 +49,7 @@ def is_checking_requests(view: StoreView, service: Service) -> bool:
     )
 
 
-def find_request_problem(service: Service, route: WebRoute) -> ServiceProblem | None:
+def find_request_problem(view: StoreView, service: Service, route: WebRoute) -> ServiceProblem | None:
     failure = service.request_failures.get(route.host_path)
     if failure is None or route.host_path not in judged_routes(service):
         return None
@@ -56,6 +57,9 @@ def find_request_problem(service: Service, route: WebRoute) -> ServiceProblem | 
     details = f"{failure.failed} of {failure.total} when detected; {failure.cause}"
     text = f"most requests have failed since {failure.since:{_TIME_FORMAT}} ({details})"
     remedy = f"check `shoal service logs {service.spec.name}`, and {ERROR_LOG_NAME} in the nodes' data directory for the proxy's own errors"
+    others = (each for each in view.find(Service, "web", route.host_path) if each.id != service.id)
+    if names := sorted(each.spec.name for each in others if route.host_path in judged_routes(each)):
+        text += f"; the route is shared with {summarize_names(names)}, so this service may not be the one that fails"
     if failure.change:
         text += f"; the last change before that was {failure.change} at {failure.changed_at:{_TIME_FORMAT}}"
         remedy += "; if the change caused it, correct it or roll it back"

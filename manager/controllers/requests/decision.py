@@ -17,7 +17,7 @@ from manager.state.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
 MIN_FAILURES = 10
-CONFIRMATION_TIME = 10.0  # seconds; a route that recovers sooner is not reported
+CONFIRMATION_TIME = 10.0  # seconds from the first failure to the last; a shorter burst is not reported
 _QUIET_TIME = 5.0  # seconds without a failure before a new task counts as a possible fix
 _HANDOVER_TIME = timedelta(seconds=3)  # for which a replaced task may still respond
 
@@ -36,7 +36,7 @@ def judge_route(
         return recorded
 
     duration = max(each.failing_for for each in counts)
-    if duration < CONFIRMATION_TIME:
+    if duration - latest.last_failure_age < CONFIRMATION_TIME:
         return None
     since = view.now - timedelta(seconds=duration)
     changed_at, change = max((each for each in _changes(view, service) if each[0] <= since), default=(EPOCH, ""))
