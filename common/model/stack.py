@@ -181,6 +181,8 @@ class Revision(Spec, frozen=True, kw_only=True):
 
     `templates` holds those of the deployment, encrypted. `variables` names the stored variables that the revision applied or restored.
 
+    `service_sources` overrides `source` for the services that run another commit, as after a partial deploy.
+
     `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
 
     `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/progress.py). The
@@ -206,6 +208,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     templates: bytes = b""
     variables: list[str] = []
     origin: ProjectOrigin | None = None
+    service_sources: dict[str, RevisionSource | None] = {}
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

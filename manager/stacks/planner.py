@@ -36,10 +36,11 @@ from manager.stacks.partial_deploy import (
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.renames import with_rename_fallbacks
-from manager.stacks.revisions import append_stack_revision, find_stack
+from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.rollback import find_migrations, find_skipped_migrations, release_restored_services, without_running
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
+from manager.stacks.serving import find_service_sources
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.update_warnings import update_config_warnings
 from manager.stacks.volumes import plan_new_volumes
@@ -99,6 +100,11 @@ def plan_deploy(
     before = advance_stack(view, convert_legacy_stack(view, stack))
     before = close_replaced_progress(view, planner.planned_view, before)
     revised = _append_revision(view, before, prepared, vault, note)
+    released = () if keeps_release else deployment.project.get("services", {})
+    kept_sources = {key: source for key, source in find_service_sources(view, before).items() if key not in released}
+    if restored:
+        kept_sources = restored.service_sources | kept_sources
+    revised = record_service_sources(before, revised, deployment.source, kept_sources)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
     delivering = () if keeps_release else prepared.services.values()
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)

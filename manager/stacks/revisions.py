@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 from msgspec.structs import replace
@@ -77,6 +77,21 @@ def append_stack_revision(
         **{key: vault.seal(stack_content_seal_id(stack, key), data) for key, data in new.items()},
     }
     return _trim_history(replace(stack, revisions=[*stack.revisions, revision], contents=contents))
+
+
+def record_service_sources(
+    before: Stack, revised: Stack, source: RevisionSource | None, kept: Mapping[str, RevisionSource | None]
+) -> Stack:
+    """Record that the services in `kept` run those commits, and all others `source`."""
+    revision = revised.current_revision
+    is_repeat = revision.number == before.current_revision.number
+    if is_repeat and (source is None or not revision.service_sources):
+        return revised
+
+    source = _validate_source(source)
+    sources = {key: kept.get(key, source) for key in revision.project.get("services", {})}
+    overrides = {key: each for key, each in sources.items() if each != revision.source}
+    return replace(revised, revisions=[*revised.revisions[:-1], replace(revision, service_sources=overrides)])
 
 
 def _validate_source(source: RevisionSource | None) -> RevisionSource | None:

@@ -14,26 +14,42 @@ from manager.store.base import StoreView
 
 
 def describe_serving(view: StoreView, stack: Stack) -> list[dict[str, Any]]:
-    """Return each `Revision` that serves, oldest first, with its `Source` and `Services`."""
+    """Return each `Revision` that serves, oldest first, once for each `Source` with its `Services`."""
     running: list[tuple[Revision, str]] = []
     for key, service, progress in _list_servers(view, stack):
         if not service.stopped:
             running += [(revision, key) for revision in _find_service_revisions(view, stack, service, progress)]
-    return [
-        {"Revision": revision.number, "Source": find_latest_deploy(stack, revision).source, "Services": sorted(keys)}
-        for revision, keys in _group_by_oldest_revision(running)
-    ]
+
+    groups: dict[tuple[int, RevisionSource | None], list[str]] = {}
+    for revision, keys in _group_by_oldest_revision(running):
+        for key in sorted(keys):
+            groups.setdefault((revision.number, _find_service_source(stack, revision, key)), []).append(key)
+    return [{"Revision": number, "Source": source, "Services": names} for (number, source), names in groups.items()]
+
+
+def find_service_sources(view: StoreView, stack: Stack) -> dict[str, RevisionSource | None]:
+    """Return the commit that is in effect for each service, except for migrations."""
+    groups = _group_running_services(view, stack)
+    return {key: _find_service_source(stack, revision, key) for revision, keys in groups for key in keys}
 
 
 def find_running_source(view: StoreView, stack: Stack, keys: Collection[str]) -> RevisionSource | None:
     """Return the newest commit that is in effect for these services, or for the stack if they are all migrations."""
-    running = [(find_running_revision(stack, service), key) for key, service, _ in _list_servers(view, stack)]
-    groups = _group_by_oldest_revision(running)
+    groups = _group_running_services(view, stack)
     for revision, members in reversed(groups):
         if not members.isdisjoint(keys):
             return revision.source
     newest = groups[-1][0] if groups else stack.current_revision
     return newest.source
+
+
+def _find_service_source(stack: Stack, revision: Revision, key: str) -> RevisionSource | None:
+    return revision.service_sources.get(key, find_latest_deploy(stack, revision).source)
+
+
+def _group_running_services(view: StoreView, stack: Stack) -> list[tuple[Revision, set[str]]]:
+    running = [(find_running_revision(stack, service), key) for key, service, _ in _list_servers(view, stack)]
+    return _group_by_oldest_revision(running)
 
 
 def _list_servers(view: StoreView, stack: Stack) -> Iterator[tuple[str, Service, ServiceProgress]]:

@@ -134,3 +134,28 @@ def test_project_outside_every_commit_has_no_source(cluster: VirtualCluster, che
     assert deploy(cluster, checkout.directory / STACK) == [""]
     checkout.commit({".gitignore": STACK})
     assert deploy(cluster, checkout.directory / STACK) == [""]
+
+
+def test_partial_deploy_changes_the_commit_of_its_services_only(
+    cluster: VirtualCluster, checkout: GitRepository
+) -> None:
+    def serving_after(*command: str) -> set[str]:
+        shoal(cluster, checkout.directory, *command)
+        lines = shoal(cluster, checkout.directory, "status").splitlines()
+        return {line.removeprefix("Serving: commit ") for line in lines if line.startswith("Serving: ")}
+
+    files = compose_file("web", "worker")
+    first = checkout.commit(files, "One")[:12]
+    deploy(cluster, checkout.directory)
+    project = json.loads(files["compose.yaml"])
+    project["services"]["web"]["command"] = "other"
+    second = checkout.commit({"compose.yaml": json.dumps(project)}, "Two")[:12]
+    mixed = {f"{first} (One) in worker", f"{second} (Two) in web"}
+    assert serving_after("up", "--wait", "web") == mixed
+
+    third = checkout.commit(compose_file("web", "worker", command="third"), "Three")[:12]
+    assert serving_after("up", "--wait") == {f"{third} (Three)"}
+    assert serving_after("rollback") == mixed
+
+    revert = checkout.commit({"compose.yaml": json.dumps(project)}, "Revert")[:12]
+    assert serving_after("up", "--wait") == {f"{revert} (Revert)"}, "although no service changes"

@@ -42,7 +42,7 @@ function Serving({ revisions }: { revisions: ServingRevision[] }) {
   return (
     <>
       {revisions.map(({ Revision, Source, Services }) => (
-        <div key={Revision}>
+        <div key={`${Revision} ${Services[0]}`}>
           {Source ? <Commit source={Source} /> : `Revision ${Revision}`}
           {revisions.length > 1 && <span class="hint"> ({Services.join(", ")})</span>}
         </div>

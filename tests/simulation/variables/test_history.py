@@ -134,3 +134,23 @@ def test_sync_and_rollback_warn_about_failing_requests(laptop: Checkout) -> None
 
     assert "most requests have failed" in push(laptop, files("app:3"))
     assert "most requests have failed" in laptop.shoal("rollback -p shop")
+
+
+@pytest.mark.parametrize("variable", ["SHARED", "DB_ONLY"])
+def test_applied_variable_keeps_the_commit_of_each_service(laptop: Checkout, variable: str) -> None:
+    def files(web_image: str, db_image: str) -> dict[str, str]:
+        web = f"{{image: '{web_image}', restart: always, environment: [SHARED]}}"
+        db = f"{{image: '{db_image}', restart: always, environment: [SHARED, DB_ONLY]}}"
+        return {"compose.yaml": f"services: {{web: {web}, db: {db}}}"}
+
+    def commits() -> dict[str, str]:
+        serving = laptop.cluster.get(STACK_PATH)["Serving"]
+        return {key: each["Source"]["Commit"] for each in serving for key in each["Services"]}
+
+    push(laptop, files("app:2", "db:2"))
+    push(laptop, files("crash", "db:3"), code=1)
+    before = commits()
+    assert before["web"] != before["db"]
+
+    laptop.shoal(f"env set -p shop {variable}=new --apply")
+    assert commits() == before
