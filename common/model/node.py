@@ -199,6 +199,15 @@ class AttachedContainer(Spec, frozen=True, kw_only=True):
     names: list[str] = []
 
 
+class NodeCheckFailure(Spec, frozen=True, kw_only=True):
+    """Records an error or warning from a node's own doctor checks."""
+
+    topic: str
+    level: str
+    text: str
+    remedy: str = ""
+
+
 class Node(Object, frozen=True, kw_only=True):
     """Stores a node.
 
@@ -210,6 +219,7 @@ class Node(Object, frozen=True, kw_only=True):
     - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/ca.py).
     - `instance`: identifies the daemon process of the last session. A change may mean that another machine has the same identity.
     - `respecified_at`: the object version on which the last user change to `spec` was based.
+    - `failed_checks`: the result of the last poll for notifications (manager/controllers/notifications/active_alerts.py).
     """
 
     spec: NodeSpec = NodeSpec()
@@ -223,6 +233,7 @@ class Node(Object, frozen=True, kw_only=True):
     certified_until: datetime = EPOCH
     instance: str = ""
     respecified_at: int = 0
+    failed_checks: list[NodeCheckFailure] = []
 
 
 class Orchestration(Spec, omit_defaults=False, frozen=True, kw_only=True):

@@ -167,7 +167,7 @@ def node_json(node: Node, error: str = "") -> Json:
     if caller.current_caller().role == caller.DEPLOY:  # the errors include other stacks' routes
         description = replace(node.description, raw_config_errors={}, route_errors={}, suspected_routes={})
         node = replace(node, description=description)
-    raw = to_json(replace(node, attached_containers=[], attachments=[], **internal))
+    raw = to_json(replace(node, attached_containers=[], attachments=[], failed_checks=[], **internal))
     raw["Spec"] = to_json(node.spec)
     if not node.spec.name:
         raw["Spec"].pop("Name", None)

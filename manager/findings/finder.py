@@ -8,6 +8,7 @@ from typing import Any
 
 from common.model import (
     Node,
+    Receiver,
     Service,
     Stack,
     VolumePlacement,
@@ -19,7 +20,7 @@ from manager.findings.advice import advice_findings
 from manager.findings.cluster import cluster_findings
 from manager.findings.expiry import UnsealSecret
 from manager.findings.finding import Finding, SubjectType
-from manager.findings.nodes import ingress_findings, node_findings
+from manager.findings.nodes import ingress_findings, node_findings, probe_findings
 from manager.findings.services import service_findings
 from manager.findings.stacks import stack_findings
 from manager.findings.verdict import ServiceAssessor, ServiceVerdict
@@ -66,6 +67,9 @@ class Finder:
 
     def check_all(self) -> list[Finding]:
         findings = [finding for subject in list_subjects(self._view) for finding in self.check_subject(subject)]
+        if self._view.count(Receiver):  # otherwise nodes are not polled, and their results are outdated
+            for node in self._view.all(Node):
+                findings += probe_findings(node, node.failed_checks)
         return order_findings([*findings, *self.check_cluster()])
 
     def check_applications(self, subjects: Sequence[Subject]) -> list[Finding]:

@@ -29,7 +29,7 @@ class Category(Enum):
 
     FAULT = auto()  # everywhere
     PROGRESS = auto()  # part of every deploy, so it causes no notification
-    PROBE = auto()  # known only to `doctor` and the notifier, which query the nodes
+    PROBE = auto()  # everywhere, but `status` has the notifier's last poll, whereas `doctor` queries the nodes
     ADVICE = auto()  # nothing has failed, so only `doctor` reports it
 
 

@@ -8,6 +8,7 @@ from common.host.firewall.config import SETUP_COMMAND
 from common.model import (
     Node,
 )
+from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.web_details import PORT_CONFLICT_HINT
@@ -57,11 +58,17 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
         yield Finding(Kind.NODE_PROXY, WARNING, node_name(node), text, PORT_CONFLICT_HINT)
 
 
-def probe_findings(node: Node, report: Iterable[DoctorFinding]) -> Iterator[Finding]:
+def select_failed_checks(report: Iterable[DoctorFinding]) -> Iterator[NodeCheckFailure]:
     """Yield the results of the node's own checks that have a kind. Only `doctor` shows the others."""
     for result in report:
         if result.topic in _PROBE_KINDS and result.level in (ERROR, WARNING):
-            yield Finding.from_doctor_finding(_PROBE_KINDS[result.topic], node_name(node), result)
+            yield NodeCheckFailure(topic=result.topic, level=result.level, text=result.text, remedy=result.next)
+
+
+def probe_findings(node: Node, failures: Iterable[NodeCheckFailure]) -> Iterator[Finding]:
+    for failure in failures:
+        if kind := _PROBE_KINDS.get(failure.topic):  # a newer leader may store other topics
+            yield Finding(kind, failure.level, node_name(node), failure.text, failure.remedy)
 
 
 def is_unreachable_manager(node: Node) -> bool:

@@ -1,16 +1,22 @@
 """Tracks the active alerts incrementally, so that the work per change does not grow with the cluster.
 
 A subject is checked when it changes, and on every poll while it has findings. Each poll also checks a few others in turn, because
-time or another object can cause a finding. Checks that must run on a node are collected by polling the nodes.
+time or another object can cause a finding. Checks that must run on a node are collected by polling the nodes, and
+are stored when they change, so that `status` shows them on every manager.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterator
+from contextlib import suppress
+from functools import partial
 from itertools import chain, islice
 from typing import Any
 
+from msgspec.structs import replace
+
+from common.errors import ShoalError
 from common.model import Alert, Node, Service, Task, VolumePlacement
 from common.protocol import wire
 from manager.api.doctor import request_node_report
@@ -21,11 +27,12 @@ from manager.controllers.notifications.alert_rules import (
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.finder import Finder, Subject, create_finder, list_subjects
 from manager.findings.finding import Finding
-from manager.findings.nodes import probe_findings
+from manager.findings.nodes import probe_findings, select_failed_checks
 from manager.findings.verdict import public_hostnames
 from manager.state.health import HEALTHY
 from manager.state.lookup import node_name
 from manager.store.base import ObjectChange, StoreView
+from manager.store.retry import update_object
 
 MAX_CONCURRENT_NODES = 4
 BATCH_SIZE = 500  # subjects checked per poll, at most
@@ -94,8 +101,15 @@ class AlertTracker:
     async def _poll_node(self, node: Node, semaphore: asyncio.Semaphore) -> None:
         async with semaphore:
             report = await request_node_report(self._context, node, wire.NetworkRequest(id="", all_checks=True))
-        if isinstance(report, wire.NetworkReport) and report.finished_at:
-            self._probe_findings[node.id] = [*probe_findings(node, report.findings)]
+        if not isinstance(report, wire.NetworkReport) or not report.finished_at:
+            return
+
+        failures = [*select_failed_checks(report.findings)]
+        self._probe_findings[node.id] = [*probe_findings(node, failures)]
+        if failures != node.failed_checks:
+            record = partial(replace, failed_checks=failures)
+            with suppress(ShoalError):  # retried on the next poll
+                await update_object(self._context.store, Node, node.id, record, leading=True)
 
 
 def _list_subject_keys(view: StoreView) -> list[SubjectKey]:

@@ -16,7 +16,7 @@ from common.auth.caller import Caller
 from common.model import Node, Receiver, ReceiverSpec, Task, TaskState, TaskStatus, VolumePlacement
 from common.model.volume_placement import VolumePlacementSpec
 from common.protocol import wire
-from common.protocol.checkup import CLUSTER_CHECKUP_PATH
+from common.protocol.checkup import CLUSTER_CHECKUP_PATH, WARNING, DoctorFinding
 from manager.api import web_doctor
 from manager.api.data_path.findings import DATA_PATH
 from manager.api.status import PATH
@@ -32,6 +32,7 @@ from tests.unit.manager.api.api import NODE, Api
 
 Report = set[tuple[str, str, str]]  # levels, texts and remedies
 LISTED_KINDS = [kind for kind in Kind if kind.value.category in (Category.FAULT, Category.PROGRESS)]
+PROBED_TOPICS = [kind.value.doctor_topic for kind in Kind if kind.value.category is Category.PROBE]
 
 
 @pytest.fixture(autouse=True)
@@ -141,6 +142,54 @@ async def test_all_reports_agree_and_clear_together(manager: Api, kind: Kind) ->
     assert await read_status(manager) == set()
     assert await read_doctor(manager) == set()
     assert await read_alerts(manager, recorder) == set()
+
+
+class ProbedNodes:
+    """Responds to probes. The second node fails one check."""
+
+    def __init__(self, manager: Api, monkeypatch: pytest.MonkeyPatch, topic: str) -> None:
+        self._store = manager.store
+        self.findings = [DoctorFinding(level=WARNING, topic=topic, text="a check failed", next="repair it")]
+        self.probes = 0
+        monkeypatch.setattr(manager.context.dispatcher, "check_node_network", self._report)
+
+    async def _report(self, node_id: str, _: object) -> wire.NetworkReport:
+        self.probes += 1
+        now = self._store.view().now.timestamp()
+        findings = self.findings if node_id == SECOND_NODE else []
+        return wire.NetworkReport(id="", started_at=now, finished_at=now, findings=findings)
+
+
+@pytest.mark.parametrize("topic", PROBED_TOPICS)
+async def test_probed_faults_agree_and_clear_together(
+    manager: Api, monkeypatch: pytest.MonkeyPatch, topic: str
+) -> None:
+    nodes = ProbedNodes(manager, monkeypatch, topic)
+    expected = {(WARNING, f"{SECOND_NODE}: a check failed", "repair it")}
+    assert await read_alerts(manager, AlertRecorder(manager.context)) == expected
+    assert await read_doctor(manager) == expected
+
+    nodes.probes = 0
+    assert await read_status(manager) == expected
+    assert nodes.probes == 0
+    assert await read_status(manager, headers=forwarded_headers(Caller("bob", "deploy", ("blog",)))) == set()
+
+    new_leader = AlertRecorder(manager.context)
+    stored = [*manager.store.view().all(Node)]
+    assert await read_alerts(manager, new_leader) == expected
+    assert [*manager.store.view().all(Node)] == stored, "an unchanged result is not written"
+
+    nodes.findings = []
+    assert await read_doctor(manager) == set()
+    assert await read_alerts(manager, new_leader) == set()
+    assert await read_status(manager) == set()
+
+
+async def test_probed_fault_does_not_outlast_the_polling(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    ProbedNodes(manager, monkeypatch, "disk")
+    assert await read_alerts(manager, AlertRecorder(manager.context))
+    await manager.store.commit([DeleteObject(each) for each in manager.store.view().all(Receiver)])
+    assert await read_status(manager) == set()
 
 
 @pytest.mark.parametrize(
