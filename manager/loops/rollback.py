@@ -192,7 +192,8 @@ def _find_restored_images(
         stable = stable_images.get(volume, image)
         if generation is None or generation.image != image or stable == image:
             continue
-        previous = generation.previous_image
+        # The two are equal if a deploy returned to the stable files during an update.
+        previous = generation.previous_image if generation.previous_image != image else ""
         is_in_use = previous and find_mount_of_image(view, stack, volume, previous)  # after a partial deploy
         is_stable = previous and is_stable_image_of_update(view, stack, volume, previous)
         yield volume, previous if is_in_use or is_stable else stable

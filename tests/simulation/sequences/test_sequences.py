@@ -70,6 +70,9 @@ SEQUENCES = {
         "edit uploads web; up; down; edit volume data2; import 0 none 0; import 2 none 0"
     ),
     "new database volume in a group": "edit uploads shared; edit storage database; up; edit volume data2; planned-up",
+    "service rollback after an abandoned update's files": (
+        f"edit uploads path; up; {NEXT}; interrupt KILL 0.2 up; edit undo all; up; service-rollback web"
+    ),
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
