@@ -12,7 +12,7 @@ export interface Bar {
 
 export interface Slot {
   key: string;
-  newest: Task;
+  current: Task; // the newest, unless a rollback has kept its predecessor running
   tasks: Task[]; // oldest first
 }
 
@@ -25,6 +25,8 @@ export const TIME_RANGES: [string, number][] = [
   ["month", 2592000],
 ];
 
+const STOPPED_STATES = new Set(["shutdown", "orphaned", "remove"]); // states of tasks that were stopped
+
 export function groupBySlot(tasks: readonly Task[]): Slot[] {
   const bySlot = new Map<string, Task[]>();
   for (const task of tasks) {
@@ -35,16 +37,15 @@ export function groupBySlot(tasks: readonly Task[]): Slot[] {
   }
   const rows = [...bySlot].map(([key, slotTasks]) => {
     slotTasks.sort((a, b) => a.created - b.created);
-    return { key, newest: slotTasks.at(-1)!, tasks: slotTasks };
+    const current = slotTasks.findLast(({ desired }) => !STOPPED_STATES.has(desired)) ?? slotTasks.at(-1)!;
+    return { key, current, tasks: slotTasks };
   });
-  return rows.sort((a, b) => a.newest.slot - b.newest.slot || a.key.localeCompare(b.key));
+  return rows.sort((a, b) => a.current.slot - b.current.slot || a.key.localeCompare(b.key));
 }
 
-const STOPPED_STATES = new Set(["shutdown", "orphaned", "remove"]); // states of tasks that were stopped
-
-/** Returns the newest task of each slot, unless it was stopped. */
+/** Returns the current task of each slot, unless it was stopped. */
 export const currentTasks = (tasks: readonly Task[]): Task[] =>
-  groupBySlot(tasks).flatMap(({ newest }) => (STOPPED_STATES.has(newest.state) ? [] : [newest]));
+  groupBySlot(tasks).flatMap(({ current }) => (STOPPED_STATES.has(current.state) ? [] : [current]));
 
 /** Returns the shortest time range, in seconds, that includes the creation of the newest task. */
 export function defaultRange(tasks: readonly Task[], now: number): number {

@@ -57,41 +57,42 @@ export function Timeline({ tasks }: { tasks: readonly Task[] }) {
           {
             title: "Task",
             width: "22%",
-            cell: ({ newest }) => <a href={pageUrl("tasks", newest.id)}>{name(newest)}</a>,
+            cell: ({ current }) => <a href={pageUrl("tasks", current.id)}>{name(current)}</a>,
           },
           { title: "History", width: "26%", cell: (slot) => <SlotHistory slot={slot} range={range} /> },
-          { title: "State", status: ({ newest }) => taskHealth(newest, nodeOf(newest)) },
+          { title: "State", status: ({ current }) => taskHealth(current, nodeOf(current)) },
           {
             title: "Node",
             width: "13%",
             minViewport: "half",
-            cell: ({ newest }) => nodeOf(newest) && <a href={pageUrl("nodes", newest.node)}>{nodeOf(newest)?.name}</a>,
+            cell: ({ current }) =>
+              nodeOf(current) && <a href={pageUrl("nodes", current.node)}>{nodeOf(current)?.name}</a>,
           },
           {
             title: "Changed",
             width: "108px",
             minViewport: "wide",
-            cell: ({ newest }) => <RelativeTime at={newest.since} />,
+            cell: ({ current }) => <RelativeTime at={current.since} />,
           },
           {
             title: "Actions",
             width: "84px",
             minViewport: "half",
-            cell: ({ newest }) => (
+            cell: ({ current }) => (
               <>
                 <a
                   class="icon-link"
-                  href={pageUrl("logs", { task: newest.id })}
-                  aria-label={`Logs of ${name(newest)}`}
+                  href={pageUrl("logs", { task: current.id })}
+                  aria-label={`Logs of ${name(current)}`}
                   title="Logs"
                 >
                   <Icon name="logs" />
                 </a>
-                {newest.state === "running" && canCall("POST /containers/{id}/exec") && (
+                {current.state === "running" && canCall("POST /containers/{id}/exec") && (
                   <a
                     class="icon-link"
-                    href={pageUrl("terminal", { task: newest.id })}
-                    aria-label={`Terminal in ${name(newest)}`}
+                    href={pageUrl("terminal", { task: current.id })}
+                    aria-label={`Terminal in ${name(current)}`}
                     title="Terminal"
                   >
                     <Icon name="terminal" />

@@ -49,7 +49,13 @@ const SUMMARY_COLUMNS: Column<StackRow>[] = [
 
 const DEPLOY_COLUMNS: Column<StackRow>[] = [
   { title: "Revision", width: "84px", minViewport: "wide", cell: ({ revision }) => revision || "–" },
-  { title: "Deployed by", width: "18%", minViewport: "wide", sortKey: ({ by }) => by, cell: ({ by }) => by },
+  {
+    title: "Deployed by",
+    width: "18%",
+    minViewport: "wide",
+    sortKey: ({ by }) => by,
+    cell: ({ by }) => (by.includes("://") ? "Git" : by),
+  },
   {
     title: "Deployed",
     width: "108px",
