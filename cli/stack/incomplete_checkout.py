@@ -15,6 +15,7 @@ from cli.stack.differences import CheckoutDifference
 from cli.stack.local_values import find_local_value_differences
 from cli.stack.request import stack_api_path
 from common.compose.names import EXTENSION_KEY, Sections
+from common.compose.values import as_key_value_map
 from common.composefile.env_files import find_env_files
 from common.composefile.normalize import normalize_project
 from common.composefile.project_paths import find_project_paths
@@ -154,6 +155,13 @@ class _CheckoutComparison:
             return self._recorded_names is not None
         return bool(deployed != _find_setting(self._new, path))
 
+    def _find_deployed_file_values(self, service: str) -> dict[str, Any]:
+        """Return the deployed variables that an env file could supply. The service's own `environment` outranks every file."""
+        deployed = _find_setting(self._deployed, ("services", service, "environment")) or {}
+        own = self._compose["services"][service].get("environment")
+        inline = as_key_value_map(own, f"services.{service}.environment")
+        return {name: value for name, value in deployed.items() if not inline.get(name)}
+
     def _find_lost_environment(self) -> Iterator[tuple[str, str]]:
         """Yield the file and the name of each variable that a service got from an `env_file` that is now missing."""
         for service in self._compose["services"]:
@@ -163,7 +171,7 @@ class _CheckoutComparison:
                 if env_file.is_imported or os.path.exists(env_file.path) or not was_read:
                     continue
                 path = ("services", service, "environment")
-                for name, value in (_find_setting(self._deployed, path) or {}).items():
+                for name, value in self._find_deployed_file_values(service).items():
                     is_supplied = name in env_file.stored and not self._is_ambiguous(file, name)
                     is_missing = value and not is_supplied and not name.startswith("COMPOSE_")
                     if is_missing and self._came_from(file, name) and self._changes_setting((*path, name)):

@@ -73,6 +73,7 @@ SEQUENCES = {
     "service rollback after an abandoned update's files": (
         f"edit uploads path; up; {NEXT}; interrupt KILL 0.2 up; edit undo all; up; service-rollback web"
     ),
+    "push after a rollback to stack deploy": f"edit migrate none; stack-deploy; rollback; {NEXT}; push",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
