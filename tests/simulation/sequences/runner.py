@@ -111,12 +111,14 @@ class SequenceRunner:
         """Hand the store to a new leader as 0.3.0 would have written it, and upgrade the nodes. No working task may restart."""
         world = self._target.world
         before = {user: _running_task_ids(user) for user in self._users if user.checks.is_settled()}
+        if self._drained or any(placement.move_target for placement in world.view.all(VolumePlacement)):
+            before.clear()  # an earlier command is still moving tasks
         world.drop_newer_fields()
         self._target.kill_leader()
         for node in self._target.nodes:
             world.set_release(node, is_older=False)
             self._target.wait(5)
-        for user, ids in before.items() if not self._drained else ():
+        for user, ids in before.items():
             require(_running_task_ids(user) <= ids, "upgrade-restarts-nothing", user.file.stack)
 
     def do_prune(self) -> None:
