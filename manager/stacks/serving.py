@@ -8,7 +8,12 @@ from typing import Any
 from common.model import Revision, Service, Stack, Task, TaskState
 from common.model.stack import ROLLED_BACK, STABLE, RevisionSource, ServiceProgress
 from manager.stacks.deploy_history import find_latest_deploy
-from manager.state.progress_lookup import find_running_revision, find_version_revision, is_migration
+from manager.state.progress_lookup import (
+    find_running_revision,
+    find_version_revision,
+    is_migration,
+    progress_in_revision,
+)
 from manager.state.slots import should_task_run
 from manager.store.base import StoreView
 
@@ -48,7 +53,7 @@ def _find_service_source(stack: Stack, revision: Revision, key: str) -> Revision
 
 
 def _group_running_services(view: StoreView, stack: Stack) -> list[tuple[Revision, set[str]]]:
-    running = [(find_running_revision(stack, service), key) for key, service, _ in _list_servers(view, stack)]
+    running = [(_find_source_revision(stack, service), key) for key, service, _ in _list_servers(view, stack)]
     return _group_by_oldest_revision(running)
 
 
@@ -76,10 +81,23 @@ def _find_service_revisions(
     view: StoreView, stack: Stack, service: Service, progress: ServiceProgress
 ) -> list[Revision]:
     if progress.state in (STABLE, ROLLED_BACK):
-        return [find_running_revision(stack, service)]
+        return [_find_source_revision(stack, service)]
     tasks = filter(should_task_run, view.find(Task, "service", service.id))
     versions = {task.spec_version.index for task in tasks if task.status.state is TaskState.RUNNING}
     return [find_version_revision(stack, service, version) for version in versions]
+
+
+def _find_source_revision(stack: Stack, service: Service) -> Revision:
+    """Return the running revision. If a rename was rolled back, that has the service under its former name."""
+    running = find_running_revision(stack, service)
+    progress = progress_in_revision(running, service)
+    if progress is None or progress.state != ROLLED_BACK:
+        return running
+    for revision in reversed(stack.revisions):
+        former = (each for key, each in revision.progress.items() if key not in running.progress)
+        if any(each.state == STABLE or each.was_ready for each in former):
+            return revision
+    return running
 
 
 def _has_same_version(first: Revision, second: Revision, key: str) -> bool:

@@ -74,6 +74,7 @@ SEQUENCES = {
         f"edit uploads path; up; {NEXT}; interrupt KILL 0.2 up; edit undo all; up; service-rollback web"
     ),
     "push after a rollback to stack deploy": f"edit migrate none; stack-deploy; rollback; {NEXT}; push",
+    "serving commit after a failed rename": f"push; edit web app; edit fault web-crash; push; {NEXT}; push",
     "repeated up": "up; edit fault web-hang; interrupt INT 4 up; up",
     "good up after a stop": "up; edit fault web-crash; up; stop all; edit undo all; up",
     "rollback to a partial revision": (
