@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from common.protocol.checkup import CLUSTER_CHECKUP_PATH
+from common.protocol.checkup import CHECKUP_PATH
 from examples.lab.cluster import PORT
 from examples.lab.host import Host
 from tests.databases.life.invariants import InvariantChecker
@@ -140,7 +140,7 @@ class ServerEvents:
             site.shoal(*command.split(), host=host)
 
     def _read_reconnect_command(self, manager: Host) -> str:
-        report = self._site.call(CLUSTER_CHECKUP_PATH, manager, method="POST", body={})
+        report = self._site.call(CHECKUP_PATH, manager, method="POST", body={})
         commands = re.findall(r"`shoal (swarm join \S+)`", str(report))
         require(commands, f"doctor names no command to reconnect: {report}")
         return commands[0]
