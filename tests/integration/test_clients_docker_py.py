@@ -191,7 +191,8 @@ def test_docker_py_ipv6_subnet_enables_ipv6(py: docker.DockerClient) -> None:
 def test_docker_py_sees_service_networks_in_spec_and_task_template(py: docker.DockerClient) -> None:
     network = py.networks.create("py-top", driver="overlay")
     template = docker.types.TaskTemplate(docker.types.ContainerSpec("busybox", SLEEP, stop_signal="KILL"))
-    id = py.api.create_service(template, name="py-top", networks=["py-top"])["ID"]
+    mode = ServiceMode("replicated", 0)  # a task's container could appear briefly after the test has ended
+    id = py.api.create_service(template, name="py-top", networks=["py-top"], mode=mode)["ID"]
     assert py.api.inspect_service(id)["Spec"]["Networks"] == [{"Target": network.id}]
     assert py.api.inspect_service(id)["Spec"]["TaskTemplate"]["Networks"] == [{"Target": network.id}]
     py.api.remove_service(id)
