@@ -409,8 +409,18 @@ def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:
             else None
         )
     if any(volume.spec.name == placement.spec.name for volume in view.find(Volume, "name", placement.spec.name)):
+        # A state keeps a node informed of the removal, even if it has not yet reported its first sync.
+        destinations = filter(None, (*placement.replicas, placement.move_target))
+        states = dict.fromkeys(destinations, VolumeState()) | placement.states
         removing = replace(
-            placement, pending_removal=True, replicas=[], move_target="", revert_to="", closed=False, losses=[]
+            placement,
+            pending_removal=True,
+            states=states,
+            replicas=[],
+            move_target="",
+            revert_to="",
+            closed=False,
+            losses=[],
         )
         return PutObject(removing) if removing != placement else None
     return DeleteObject(placement) if placement.pending_removal and not has_replica(view, placement) else None

@@ -85,6 +85,7 @@ class VolumeReplicaReceiver:
         if len(key) != FINGERPRINT_KEY_SIZE:
             raise InvalidArgument(f"the fingerprint key must be {FINGERPRINT_KEY_SIZE} bytes long")
         async with self.replica_store.locks[name]:
+            self._authorize(request, peer)  # the replica may have been dropped during the wait
             return await http.stream_response(
                 request, self.replica_store.stream_manifest(name, key), "application/octet-stream", must_complete=True
             )
@@ -98,6 +99,7 @@ class VolumeReplicaReceiver:
         if request.content_length is None:
             raise InvalidArgument("the Content-Length header is required")
         async with self.replica_store.locks[name]:
+            self._authorize(request, peer)
             await self.replica_store.add_segment(name, sync_id, number, request.content_length, _iter_body(request))
         return http.empty_response()
 

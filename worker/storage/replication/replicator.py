@@ -490,7 +490,7 @@ class VolumeReplicator:
             senders = KeyedTasks("replicate volume", self._supervise_sync_loop)
             while True:
                 self._reconcile_needed.clear()
-                for name in self._placements:
+                for name in {*self._placements, *self._replica_store.get_all()}:
                     reconcilers.start(group, name)
                 senders.set_keys(
                     group, {name for name, item in self._placements.items() if self._sync_destinations(item)}
@@ -624,9 +624,13 @@ class VolumeReplicator:
 
         Promotion does not wait for a task: a stopped service's volume must still be backed up, replicated and moved.
         """
-        while (placement := self._placements.get(name)) is not None:
+        while name in self._placements or self._is_abandoned_first_sync(name):
+            placement = self._placements.get(name)
             is_reconciled = False
             try:
+                if placement is None:
+                    await self._discard_first_sync(name)
+                    continue
                 await self.apply_placement(placement)
                 is_reconciled = not (self._own_placement(name) and self.roles.needs_promotion(placement))
             except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
@@ -638,6 +642,17 @@ class VolumeReplicator:
                     async with asyncio.timeout(_RETRY_DELAY):
                         while self._placements.get(name) is placement:
                             await self._placements_changed.next_occurrence()
+
+    def _is_abandoned_first_sync(self, name: str) -> bool:
+        """Return whether a partial replica has lost its placement. It was never reported, so no manager requests its removal."""
+        store = self._replica_store
+        is_partial = name in store.get_all() and store.get(name) is None and name not in store.load_errors
+        return is_partial and store.was_contacted(name) and name not in self._placements
+
+    async def _discard_first_sync(self, name: str) -> None:
+        async with self._replica_store.locks[name]:
+            if self._is_abandoned_first_sync(name):
+                await self._replica_store.delete(name)
 
     async def apply_placement(self, placement: VolumePlacement) -> None:
         """Make one attempt to bring the volume's local data in line with its placement. Raises ShoalError, OSError."""

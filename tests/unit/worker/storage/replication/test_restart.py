@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, cast
 
@@ -17,7 +18,7 @@ from tests.harness.wait import eventually
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.agent.task_volumes import TaskVolumes
 from worker.host.events import EventBus
-from worker.storage.replication.replica_store import VolumeReplicaStore
+from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumeStore
 
@@ -62,3 +63,21 @@ async def test_restarted_sync_loop_waits_for_the_lease_and_leaves_others_running
         await eventually(lambda: len(waits) >= 3)
         assert len(waits) == 3
         assert not any(task is None or task.done() for task in waits)
+
+
+async def test_only_an_unfinished_first_sync_is_deleted_with_its_placement(volumes: LocalVolumeStore) -> None:
+    names = ("complete", "uncontacted", "partial")
+    for name in names:
+        (volumes.replicas_dir / name / "data").mkdir(parents=True)
+    replicator = VolumeReplicator(volumes, create_quiescer(volumes), cast(Any, None), lambda: "b")
+    replicator.set_desired({name: make_volume_placement(name) for name in names}, {})
+
+    async with background_tasks(replicator.run()):
+        await replicator.ensure_ready(())
+        await replicator.begin_sync("partial", "", None)
+        await replicator.begin_sync("complete", "", None)
+        metadata = ReplicaMetadata(id="first", epoch=1, taken_at=datetime.now(UTC), size=0)
+        await replicator._replica_store.commit("complete", "run", ReplicaSyncCommit(metadata=metadata, passes=[]))
+
+        replicator.set_desired({}, {})
+        await eventually(lambda: {path.name for path in volumes.replicas_dir.iterdir()} == {"complete", "uncontacted"})
