@@ -60,7 +60,9 @@ def take_screenshots(page: Page) -> None:
     """Take screenshots of the overview and of the stack's logs."""
     page.set_viewport_size(VIEWPORT)
     open_route(page, "services")
-    expect(page.get_by_role("row").filter(has_text="running")).to_have_count(8, timeout=TIMEOUT)
+    expect(page.get_by_role("row").filter(has_text="running", has_not_text="newsletter")).to_have_count(
+        8, timeout=TIMEOUT
+    )
     open_route(page, "")
     expect(page.get_by_role("region", name="Problems").get_by_text("its tasks keep failing")).to_be_visible(
         timeout=TIMEOUT
