@@ -47,10 +47,13 @@ def shop_cluster(name: str, managers: int, workers: int) -> Iterator[Lab]:
         for host in lab.workers:
             first.docker("node", "update", "--label-add", "disk=ssd", host.name)
         shop = SHOP.read_text()
+        compose_file = lab.folder.path / "compose.yaml"  # outside this repository, whose commit would be shown
         for text in (shop, shop.replace("cart:2.3.1", "cart:2.4.0").replace("LOG_LEVEL: info", "LOG_LEVEL: warn")):
-            first.shoal("up", "--wait", "--file", "-", "--project-name", "shop", stdin=text, timeout=600)
+            compose_file.write_text(text)
+            first.shoal("up", "--wait", "--file", str(compose_file), "--project-name", "shop", timeout=600)
+        compose_file.write_text(NEWSLETTER.read_text())
         with suppress(LabError):  # the command reports the failing service
-            first.shoal("up", "--detach", "--file", str(NEWSLETTER), "--project-name", "newsletter")
+            first.shoal("up", "--detach", "--file", str(compose_file), "--project-name", "newsletter")
         yield lab
     finally:
         lab.down()
