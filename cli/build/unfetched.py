@@ -13,6 +13,7 @@ from common.fs.local_git import find_work_tree
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.checkout import PathCheckout
 from common.protocol.content_transfer import MAIN_CONTEXT_DIRECTORY, TREE_CONTEXT_SCHEME
+from common.text.name_lists import format_name_list
 
 _MAX_LISTED_PATHS = 5
 
@@ -49,5 +50,4 @@ def _find_empty_submodules(tree: ContextTree, top: str, root: str) -> Iterator[s
 
 def _format_paths(paths: list[str], location: str) -> str:
     names = sorted(os.path.relpath(path, os.path.realpath(location)) for path in paths)
-    omitted = len(names) - _MAX_LISTED_PATHS
-    return ", ".join(names[:_MAX_LISTED_PATHS]) + (f" and {omitted} more" if omitted > 0 else "")
+    return format_name_list(names, _MAX_LISTED_PATHS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from common.projectfiles.listing import Listing, as_valid_unicode, relative_name
+from common.text.name_lists import format_name_list
 
 _MAX_LISTED_FILES = 5
 
@@ -22,5 +23,4 @@ def describe_missing_files(source: str, files: Listing, checkout: Listing) -> st
 
 def format_files(directory: str, names: Sequence[str]) -> str:
     paths = sorted(as_valid_unicode(f"{directory}/{relative_name(name)}").removesuffix("/") for name in names)
-    listed = ", ".join(paths[:_MAX_LISTED_FILES])
-    return listed if len(paths) <= _MAX_LISTED_FILES else f"{listed} and {len(paths) - _MAX_LISTED_FILES} more"
+    return format_name_list(paths, _MAX_LISTED_FILES)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import datetime
 from typing import Any
 
 import msgspec
@@ -26,6 +27,10 @@ def to_json(value: Any) -> Json:
     raw = msgspec.to_builtins(value)
     assert isinstance(raw, dict)
     return raw
+
+
+def optional_time(at: datetime) -> datetime | None:
+    return None if at == EPOCH else at
 
 
 def object_json(object: Any) -> Json:

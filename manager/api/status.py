@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from datetime import datetime
 from typing import Any
 
 from aiohttp import web
@@ -170,7 +169,7 @@ def _volume_json(view: StoreView, placement: VolumePlacement) -> Json:
         "DesiredReplicas": placement.spec.copies,
         "LagSeconds": None if lag is None else round(lag.total_seconds(), 3),
         "BackupTarget": placement.spec.backup.to if placement.spec.backup else "",
-        "LastBackupAt": _optional_time(last_backup_time(placement)),
+        "LastBackupAt": serializers.optional_time(last_backup_time(placement)),
     }
 
 
@@ -179,9 +178,5 @@ def _cluster_json(view: StoreView) -> Json:
     return {
         "Nodes": view.count(Node),
         "ReadyNodes": sum(node.status.state == "ready" for node in view.all(Node)),
-        "LastBackupAt": _optional_time(max(backups, default=EPOCH)),
+        "LastBackupAt": serializers.optional_time(max(backups, default=EPOCH)),
     }
-
-
-def _optional_time(at: datetime) -> datetime | None:
-    return None if at == EPOCH else at

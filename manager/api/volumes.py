@@ -18,6 +18,7 @@ from common.model import EPOCH, Cluster, Node, Volume, VolumeLoss, VolumePlaceme
 from common.model.base import EngineSpec
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
+from manager.api.serializers import optional_time
 from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
@@ -211,7 +212,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
             {
                 "Node": _node_name_by_id(view, id),
                 "State": _node_state(view, id),
-                "Taken": state.taken_at if state.taken_at != EPOCH else None,
+                "Taken": optional_time(state.taken_at),
             }
             for id, state in replicas.items()
             if id in placement.replicas or state.taken_at != EPOCH
@@ -224,7 +225,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
         "Note": placement.abort_reason,
         "Trouble": error or describe_move_image_wait(view, placement) or replica_shortage_reason(view, placement),
         "Target": placement.spec.backup.to if placement.spec.backup else "",
-        "BackedUp": last_backup_time(placement) if last_backup_time(placement) != EPOCH else None,
+        "BackedUp": optional_time(last_backup_time(placement)),
         "Saving": {"Since": primary.backup_started_at, "Percent": primary.backup_percent}
         if primary.backup_started_at != EPOCH
         else None,
@@ -236,7 +237,7 @@ def _loss_json(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) ->
     return {
         "At": loss.at,
         "Node": loss.node_name,
-        "Taken": loss.replica_taken_at if loss.replica_taken_at != EPOCH else None,
+        "Taken": optional_time(loss.replica_taken_at),
         "Aside": aside.name if aside else "",
         "Message": describe_volume_loss(view, placement, loss),
         "Next": suggest_loss_remedy(view, placement, loss),

@@ -10,6 +10,7 @@ from typing import Any
 
 from common.compose.spelling import with_current_key_names
 from common.model import Revision
+from common.text.name_lists import format_name_list
 
 _SECTIONS = ("services", "secrets", "configs", "volumes", "networks")
 _MAX_LISTED_NAMES = 8  # per line
@@ -65,5 +66,4 @@ def _short_digest(revision: Revision, service: str) -> str:
 
 
 def _join_names(names: list[str]) -> str:
-    omitted = len(names) - _MAX_LISTED_NAMES
-    return ", ".join(names[:_MAX_LISTED_NAMES]) + (f" and {omitted} more" if omitted > 0 else "")
+    return format_name_list(names, _MAX_LISTED_NAMES)

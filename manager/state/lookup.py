@@ -12,6 +12,7 @@ from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument, NotFound
 from common.model import Node, Service, Task
 from common.model.kinds import kind_noun
+from common.text.name_lists import format_name_list
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import StoreView, T
 
@@ -71,9 +72,7 @@ def unique_node_name(view: StoreView, node: Node) -> str:
 
 
 def summarize_names(names: Sequence[str]) -> str:
-    return ", ".join(names[:_MAX_LISTED_NAMES]) + (
-        f" and {len(names) - _MAX_LISTED_NAMES} more" if len(names) > _MAX_LISTED_NAMES else ""
-    )
+    return format_name_list(names, _MAX_LISTED_NAMES)
 
 
 def service_name(view: StoreView, id: str) -> str:

@@ -14,6 +14,7 @@ from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.style import colorize, should_use_color
+from common.text.name_lists import format_name_list
 
 CHECKUP_PATH = "/shoal/v1/checkup"
 FINDING_COLUMNS: Columns = {
@@ -84,8 +85,7 @@ def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str]
 
 
 def _format_node_prefix(nodes: list[str]) -> str:
-    more = f" and {len(nodes) - _MAX_LISTED_NODES} more" if len(nodes) > _MAX_LISTED_NODES else ""
-    return f"{', '.join(nodes[:_MAX_LISTED_NODES])}{more}: " if nodes[0] else ""
+    return f"{format_name_list(nodes, _MAX_LISTED_NODES)}: " if nodes[0] else ""
 
 
 def _format_count(count: int, level: str) -> str:

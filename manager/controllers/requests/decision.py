@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import islice
 
-from common.compose.names import STACK_LABEL
 from common.model import EPOCH, Revision, Service, Stack
 from common.model.web import RequestFailure
 from common.protocol.wire import RequestCounts
 from common.text.commits import format_commit
 from common.web.failing_requests import are_requests_failing
+from manager.state.lookup import stack_name_of
 from manager.state.slots import is_job
 from manager.state.task_counts import tasks_in_phase
 from manager.store.base import StoreView
@@ -62,14 +62,14 @@ def _may_be_fixed(view: StoreView, service: Service, last_failure_age: float) ->
 
 
 def _stack_services(view: StoreView, service: Service) -> list[Service]:
-    name = service.spec.labels.get(STACK_LABEL)
+    name = stack_name_of(service)
     return [*view.find(Service, "stack", name)] if name else [service]
 
 
 def _changes(view: StoreView, service: Service) -> Iterator[tuple[datetime, str]]:
     """Yield the stack's revisions, and the updates of its services that were not part of one."""
     deployed: set[tuple[str, int]] = set()
-    for stack in view.find(Stack, "name", service.spec.labels.get(STACK_LABEL, "")):
+    for stack in view.find(Stack, "name", stack_name_of(service)):
         for revision in stack.revisions:
             deployed.update((progress.service_id, progress.spec_version) for progress in revision.progress.values())
             yield revision.at, _describe_revision(revision)

@@ -17,7 +17,6 @@ from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
-from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.model import ContainerSpec, Network, Service, ServiceSpec, Task, TaskState
 from common.model.service_policy import BackendRole
@@ -25,6 +24,7 @@ from common.model.task import UNIX_SOCKET_PORT, NetworkUse
 from common.programs import SERVER_PROGRAMS
 from manager.state import software
 from manager.state.dependencies import resolve_dependency
+from manager.state.lookup import stack_name_of
 from manager.state.policy import is_exposed, service_policy
 from manager.state.slots import is_job, should_task_run
 from manager.store.base import StoreView
@@ -51,7 +51,7 @@ def _observe_role(view: StoreView, service: Service, spec: ServiceSpec) -> Backe
     if not _is_listening(view, service):
         return None
 
-    members = view.find(Service, "stack", service.spec.labels.get(STACK_LABEL, ""))
+    members = view.find(Service, "stack", stack_name_of(service))
     servers = [each for each in members if not software.is_infrastructure(each.spec) and _is_listening(view, each)]
     proxies = [each for each in servers if software.is_reverse_proxy(each.spec, _find_programs(view, each))]
     upstreams = _map_upstreams(view, servers, proxies)

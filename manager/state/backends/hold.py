@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from common.compose.names import STACK_LABEL
 from common.model import Service, Task, TaskState
 from common.model.service_policy import BackendRole
 from manager.state.dependencies import is_replacing_tasks
+from manager.state.lookup import stack_name_of
 from manager.state.replacement import is_replacing_task
 from manager.state.slots import should_task_run
 from manager.store.base import StoreView
@@ -21,19 +21,25 @@ from manager.store.base import StoreView
 MAX_HOLD_TIME = timedelta(seconds=45)
 
 
+def _stored_role(service: Service) -> BackendRole | None:
+    return service.policy.backend if service.policy else None
+
+
 def is_backend(service: Service) -> bool:
-    return service.policy is not None and service.policy.backend is not None
+    return _stored_role(service) is not None
 
 
 def frontend_ids(service: Service) -> tuple[str, ...]:
-    return service.policy.backend.frontends if service.policy and service.policy.backend else ()
+    role = _stored_role(service)
+    return role.frontends if role else ()
 
 
 def backend_ports(service: Service) -> tuple[int, ...]:
     """Return the ports that the worker waits for when a task starts and stops. A stopped service does not wait."""
-    if service.stopped or service.policy is None or service.policy.backend is None:
+    role = _stored_role(service)
+    if service.stopped or role is None:
         return ()
-    return service.policy.backend.ports
+    return role.ports
 
 
 def is_in_update_gap(view: StoreView, service: Service) -> bool:
@@ -60,7 +66,7 @@ def are_ports_held(view: StoreView, frontend: Service) -> bool:
 
 
 def _find_awaited_roles(view: StoreView, frontend: Service) -> Iterator[BackendRole]:
-    for member in view.find(Service, "stack", frontend.spec.labels.get(STACK_LABEL, "")):
-        role = member.policy.backend if member.policy else None
+    for member in view.find(Service, "stack", stack_name_of(frontend)):
+        role = _stored_role(member)
         if role and frontend.id in role.frontends and is_backend_held(view, member):
             yield role

@@ -108,6 +108,10 @@ class VolumeReplicaStore:
     def get(self, name: str) -> ReplicaMetadata | None:
         return self._replicas.get(name)
 
+    def is_partial(self, name: str) -> bool:
+        """Return whether the replica exists and is readable, but holds no complete snapshot."""
+        return name in self._replicas and self._replicas[name] is None and name not in self.load_errors
+
     def was_contacted(self, name: str) -> bool:
         """Return whether a primary has started to sync the replica since the daemon started."""
         return name in self._open_for_sync

@@ -646,8 +646,7 @@ class VolumeReplicator:
     def _is_abandoned_first_sync(self, name: str) -> bool:
         """Return whether a partial replica has lost its placement. It was never reported, so no manager requests its removal."""
         store = self._replica_store
-        is_partial = name in store.get_all() and store.get(name) is None and name not in store.load_errors
-        return is_partial and store.was_contacted(name) and name not in self._placements
+        return store.is_partial(name) and store.was_contacted(name) and name not in self._placements
 
     async def _discard_first_sync(self, name: str) -> None:
         async with self._replica_store.locks[name]:
