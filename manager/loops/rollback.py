@@ -18,6 +18,7 @@ from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
+from manager.state.policy import serves_requests
 from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
@@ -53,10 +54,16 @@ def roll_back_service(
     """Restore the service's stable or previous version, after a `failure` or at the caller's request. Raises ShoalError.
 
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
+    If one of those cannot return, the files are restored only for a service that serves requests.
     `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
     the fallback until the rollback completes.
     """
     return _RollbackPlanner(view, service, failure, keep_values).plan()
+
+
+class _Restoration(NamedTuple):
+    service: Service
+    keeps_values: bool  # whether it runs the earlier version with newer, rotated values
 
 
 class _RollbackPlanner:
@@ -71,13 +78,18 @@ class _RollbackPlanner:
         self._rotated: set[str] = set()  # the IDs of those that keep newer values
 
     def plan(self) -> ServiceRollback:
-        self._restore(self._service, self._failure or UpdateFailure("manually requested rollback"))
+        self._add(self._plan_restoration(self._service, self._failure or UpdateFailure("manually requested rollback")))
         stack = find_service_stack(self._view, self._service)
         updated = self._record_progress(self._restore_files(stack)) if stack else None
         service, *others = self._restored.values()
         return ServiceRollback(service, others, None if updated == stack else updated)
 
-    def _restore(self, service: Service, cause: UpdateFailure) -> None:
+    def _add(self, restoration: _Restoration) -> None:
+        self._restored[restoration.service.id] = restoration.service
+        if restoration.keeps_values:
+            self._rotated.add(restoration.service.id)
+
+    def _plan_restoration(self, service: Service, cause: UpdateFailure) -> _Restoration:
         target = rollback_spec(service)
         if target is None:
             raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
@@ -88,18 +100,19 @@ class _RollbackPlanner:
         restored = admit_rollback(self._view, service, target if is_unproven(service) else rotated, identity)
         is_rejected = self._failure or self._service.canary_state or service.canary_state
         restored = with_restored_version(service, restored, can_be_undone=not is_rejected)
+        keeps_values = False
         if rotated != target:
             with suppress(ShoalError):  # the stable version returns even if the newer values are not admitted
                 if is_unproven(service):
                     attempt = admit_rollback(self._view, restored, rotated, identity)
                     restored = with_rollback_fallback(service, restored, attempt)
-                self._rotated.add(service.id)
+                keeps_values = True
         if self._failure or service is not self._service:
             restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
 
         status = UpdateStatus(state="rollback_started", started_at=self._view.now)
         status = status.with_message(cause.message, cause.reason, cause.task_id)
-        self._restored[service.id] = replace(restored, update_status=None if is_job(service) else status)
+        return _Restoration(replace(restored, update_status=None if is_job(service) else status), keeps_values)
 
     def _with_rotated_values(self, service: Service, target: ServiceSpec) -> ServiceSpec:
         if self._keep_values is None or is_trying_rotated_values(service):
@@ -117,34 +130,53 @@ class _RollbackPlanner:
         while pending:
             service = pending.pop()
             for volume, image in _find_restored_images(self._view, stack, service, self._restored[service.id]):
+                others = self._find_affected_services(stack, volume, image)
+                plans = {other.id: plan for other in others if (plan := self._plan_return(other, volume, image))}
+                stranded = [other for other in others if other.id not in plans]
+                self._check_none_stranded(stack, stranded)
+                if self._must_keep_files(stack, volume, stranded):
+                    continue
+
                 files[volume] = FilesGeneration(image=image, is_rollback=True)
-                pending += self._restore_sharing_services(stack, volume, image)
+                for plan in plans.values():
+                    self._add(plan)
+                pending += [other for other in others if other.id in plans]
         return replace(stack, files=files)
 
-    def _restore_sharing_services(self, stack: Stack, volume: str, image: str) -> Iterator[Service]:
-        """Return the volume's other services to `image`, and yield them.
+    def _find_affected_services(self, stack: Stack, volume: str, image: str) -> list[Service]:
+        """Return the volume's other servers that were deployed with other files than `image`."""
+        others = (each for each in find_sharing_services(self._view, stack, volume) if each.id not in self._restored)
+        return [each for each in others if _mounted_image(each.spec, volume) != image and _is_server(self._view, each)]
 
-        Ending an unfinished update is never refused: a service that cannot return keeps its version, and sees the restored files.
-        """
+    def _plan_return(self, other: Service, volume: str, image: str) -> _Restoration | None:
+        """Return the rollback of a service that shares the volume, or None if it cannot return to `image`."""
+        previous = _mounted_image(other.previous_spec, volume)
+        is_adding_mount = previous is None and other.fallback is not None  # its stable version needs no files
+        if previous != image and not is_adding_mount:
+            return None
         key = compose_service_key(self._service.spec.name, self._service.spec.labels)
         cause = UpdateFailure(f"update rolled back because it shares project files with {key}")
-        for other in find_sharing_services(self._view, stack, volume):
-            if (
-                other.id in self._restored
-                or _mounted_image(other.spec, volume) == image
-                or not _is_server(self._view, other)
-            ):
-                continue
-            if _mounted_image(other.previous_spec, volume) == image:
-                with suppress(ShoalError):
-                    self._restore(other, cause)
-            if other.id in self._restored:
-                yield other
-            elif not self._failure and not is_unproven(self._service):
-                raise Conflict(
-                    f"service {self._service.spec.name} shares project files with {other.spec.name}, which cannot return to "
-                    f"the same files: roll back the whole stack with `shoal rollback {stack.spec.name}`"
-                )
+        try:
+            return self._plan_restoration(other, cause)
+        except ShoalError:
+            return None
+
+    def _check_none_stranded(self, stack: Stack, stranded: list[Service]) -> None:
+        """Raise Conflict if a service cannot return to the restored files. Ending an unfinished update is never refused."""
+        if stranded and not self._failure and not is_unproven(self._service):
+            raise Conflict(
+                f"service {self._service.spec.name} shares project files with {stranded[0].spec.name}, which cannot return to "
+                f"the same files: roll back the whole stack with `shoal rollback {stack.spec.name}`"
+            )
+
+    def _must_keep_files(self, stack: Stack, volume: str, stranded: list[Service]) -> bool:
+        """Return whether the volume keeps its files, because a service that cannot return was deployed with them.
+
+        Either that service or the rolled back one must run with the other's files. Only a site takes them from a working service.
+        """
+        if any(map(serves_requests, self._restored.values())):
+            return False
+        return any(_mounted_image(other.spec, volume) == stack.files[volume].image for other in stranded)
 
     def _record_progress(self, stack: Stack) -> Stack:
         """Record the rollback of the services that had already reached the current revision, or their return to it."""
