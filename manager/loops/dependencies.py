@@ -27,7 +27,7 @@ from manager.state.dependencies import (
     resolve_dependency,
 )
 from manager.state.policy import service_policy
-from manager.state.slots import awaits_dependencies, current_generation, is_job
+from manager.state.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job
 from manager.state.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_forced_restart
@@ -137,13 +137,16 @@ def _describe_dependency_failure(view: StoreView, service: Service, dependency: 
     if status and status.state.startswith("rollback") and (status.started_at or EPOCH) >= waiting_since:
         return "was rolled back"
 
-    # The stable version cannot serve while the dependency is retried if it was renamed, or if a migration has replaced its files.
-    has_new_files = dependency.condition == "completed" and _delivers_new_files(target, service)
-    has_failed = has_failed_condition if service.fallback.renamed or has_new_files else has_failed_for_good
+    # Retries of the dependency are awaited only while the stable version can serve.
+    is_displaced = dependency.condition == "completed" and _displaces_stable_version(target, service)
+    has_failed = has_failed_condition if service.fallback.renamed or is_displaced else has_failed_for_good
     return "failed" if has_failed(view, target, dependency.condition) else ""
 
 
-def _delivers_new_files(migration: Service, service: Service) -> bool:
+def _displaces_stable_version(migration: Service, service: Service) -> bool:
+    """Return whether the service's stable version was stopped before the migration, or has had its files replaced by it."""
+    if service.unblocked_generation == NOT_UNBLOCKED:
+        return True
     stable = project_volume_images(service.previous_spec.task_template if service.previous_spec else None)
     delivered = project_volume_images(migration.spec.task_template)
     return any(delivered.get(volume, image) != image for volume, image in stable.items())
