@@ -13,7 +13,7 @@ from common.reasons import UNHEALTHY_REASONS
 from common.specs.graph import shortest_path
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.policy import service_policy
-from manager.state.progress_lookup import is_marked_stable, is_skipped_migration
+from manager.state.progress_lookup import is_marked_stable, is_skipped_migration, is_stopped_after_completion
 from manager.state.runs import awaits_first_run, has_completed_during_current_run
 from manager.state.slots import awaits_dependencies, desired_replicas, is_job
 from manager.state.task_counts import count_service_tasks, keeps_failing, permanently_finished_tasks, tasks_in_phase
@@ -45,6 +45,8 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
         target = resolve_dependency(view, service, dependency)
         if target and _is_condition_met(view, target, dependency.condition):
             continue
+        if target and dependency.condition == "completed" and is_stopped_after_completion(view, target):
+            continue  # as in Compose, stopping a container that has exited changes nothing
         if _is_required(view, service, dependency, target):
             return dependency
         if target and not target.stopped and not has_failed_condition(view, target, dependency.condition):
@@ -53,7 +55,10 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
 
 
 def find_stopped_dependency(view: StoreView, service: Service) -> Service | None:
-    """Return a stopped service that a new version of `service` would wait for, directly or through other waiting services."""
+    """Return a stopped service that a new version of `service` would wait for, directly or through other waiting services.
+
+    That includes a migration that has completed, because the same change can give it a new version too.
+    """
     visited = {service.id}
     waiting = [service]
     while waiting:

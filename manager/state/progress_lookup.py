@@ -41,6 +41,12 @@ def is_skipped_migration(view: StoreView, service: Service) -> bool:
     return progress is not None and progress.state == SKIPPED
 
 
+def is_stopped_after_completion(view: StoreView, service: Service) -> bool:
+    """Return whether the service's current version had run to completion when it was stopped."""
+    progress = current_progress(view, service) if service.stopped else None
+    return progress is not None and progress.state == COMPLETED and progress.spec_version == service.spec_version.index
+
+
 def find_running_revision(stack: Stack, service: Service) -> Revision:
     """Return the revision whose definition of the service is in effect. It is an earlier one if the service was rolled back."""
     latest = progress_in_revision(stack.current_revision, service)
