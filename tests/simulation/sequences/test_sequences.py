@@ -141,6 +141,17 @@ SEQUENCES = {
     "project files after a failed migration": f"edit uploads path; up; {FAILED_MIGRATION}; crash worker; heal; rollback",
     "project files after a failed site": f"edit uploads path; up; {NEXT}; edit fault web-hang; up; crash worker; heal",
     "project files after a failed worker": f"edit uploads path; up; {NEXT}; edit fault worker-crash; up; wait 35; heal",
+    "failed worker next to a site that has just mounted its files": (
+        f"up; edit uploads path; edit fault web-crash; up; {NEXT}; edit fault worker-crash; up"
+    ),
+    "failed worker next to a site that is stable with the new files": (
+        f"edit uploads path; edit depends no; up; {NEXT}; interrupt KILL 2 up; stop worker; wait 35; "
+        "edit env next; edit fault worker-crash; up"
+    ),
+    "retried migration job after a stop": (
+        "edit job yes; up; stop all; edit fault migrate-crash; interrupt INT 0.2 up; stop all; start all"
+    ),
+    "push with a stopped migration": "push; stop migrate; edit secret next; push",
     "replaced before its failure": "edit depends no; up; edit fault migrate-crash; twice 1",
     "canary of an unmigrated release": f"edit canary yes; edit replicas 2; {FAILED_MIGRATION}; {FAILED_MIGRATION}",
     "drain of a slow starter": f"up; edit fault web-slow; up; {DRAIN_ALL}",
