@@ -43,6 +43,7 @@ class BuildInputs:
         self._services = project.compose["services"]
         self._builds = builds
         self._trees: dict[tuple[object, ...], ContextTree] = {}
+        self._digests: dict[tuple[str, ContextScope], str] = {}
         self.uploaded_scopes: dict[str, ContextScope | None] = {}  # by service; None for an archive
 
     def scan(self, name: str, scope: ContextScope) -> ContextTree | None:
@@ -97,9 +98,11 @@ class BuildInputs:
         if scope is None:
             return self._checkout_digests[name]
         try:
-            return f"{scope}:{self._digest_build(name, scope)}"
+            if (name, scope) not in self._digests:
+                self._digests[name, scope] = self._digest_build(name, scope)
         except CliError:
             return ""  # the build reports the unreadable file
+        return f"{scope}:{self._digests[name, scope]}"
 
     def _digest_build(self, name: str, scope: ContextScope) -> str:
         build = self._builds[name]

@@ -25,6 +25,7 @@ from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.images import (
     build_project_images,
     find_built_images,
+    find_latest_build,
     find_latest_builds,
     has_built_image,
     has_local_image,
@@ -62,11 +63,15 @@ class _ImageState(Enum):
 
 
 class _DeployedImage(NamedTuple):
-    """Holds what the current revision records about a service. Unknown values are empty."""
+    """Holds what a revision records about a service. Unknown values are empty."""
 
     name: str = ""
     digest: str = ""
     build_inputs: str = ""
+
+    @property
+    def pin(self) -> tuple[str, str]:
+        return self.name, self.digest
 
 
 def prepare_project_images(
@@ -98,7 +103,8 @@ def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags
         return _request_plan(node, project, built, flags)
 
     expected = {name: selection.predict_image(name) for name in selection.states}
-    plan = _request_plan(node, project, expected, flags)
+    repeated = selection.predict_repeated_builds()
+    plan = _request_plan(node, project, expected | repeated, flags)
     for step in plan["Steps"]:
         for field in (*step.get("Fields", ()), *step.get("Shown", ())):
             if UNBUILT_DIGEST in field.get("New", ""):
@@ -106,7 +112,7 @@ def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags
 
     if unfetched := selection.describe_unfetched():
         plan["Notes"] = [*(plan.get("Notes") or ()), *unfetched]
-    if unknown := selection.find_services(_ImageState.UNKNOWN):
+    if unknown := [*selection.find_services(_ImageState.UNKNOWN), *repeated]:
         note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
         plan["Notes"] = [*(plan.get("Notes") or ()), note]
     return plan
@@ -128,7 +134,6 @@ class _ImageSelection:
         self._node = node
         self._project = project
         self._flags = flags
-        self._revision: Mapping[str, Any] | None = None
         self.builds = plan_builds(project)
         self.inputs = BuildInputs(project, self.builds)
 
@@ -176,8 +181,29 @@ class _ImageSelection:
         """Return the (image, digest) that a build would produce, as far as that is known."""
         if self.states[name] is _ImageState.CHANGED:
             return target_image_name(self._node, self._project, name), UNBUILT_DIGEST
-        deployed = self._find_deployed(name)
-        return deployed.name, deployed.digest
+        return self._find_deployed(name).pin
+
+    def predict_repeated_builds(self) -> dict[str, tuple[str, str]]:
+        """Return the (image, digest) of each pending build whose inputs were deployed before, which the build cache reproduces.
+
+        After a failed release or a rollback, a service can still run that image, and then does not restart.
+        """
+        images = {name: self._find_cached_image(name) for name in self.find_services(_ImageState.CHANGED)}
+        return {name: image for name, image in images.items() if image}
+
+    def _find_cached_image(self, name: str) -> tuple[str, str] | None:
+        target = target_image_name(self._node, self._project, name)
+        history = [_read_deployed_image(revision, name) for revision in self._revisions]
+        builds = [each for each in history if self._is_build_of(each, target)]
+        recorded = [each for each in builds if each.build_inputs]
+        candidates = [each.pin for each in recorded if self.inputs.matches(name, each.build_inputs)]
+        if not candidates:
+            return None
+
+        latest = find_latest_build(self._node, target)
+        if latest not in [each.pin for each in builds]:
+            return None  # it was deleted, or `shoal compose build` has replaced it
+        return latest if latest in candidates else candidates[-1]
 
     def _compare_inputs(self, name: str) -> _ImageState:
         target = target_image_name(self._node, self._project, name)
@@ -195,8 +221,7 @@ class _ImageSelection:
         targets = {name: target_image_name(self._node, self._project, name) for name in names}
         latest = find_latest_builds(self._node, targets.values())
         for name, target in targets.items():
-            deployed = self._find_deployed(name)
-            if latest[target] != (deployed.name, deployed.digest):
+            if latest[target] != self._find_deployed(name).pin:
                 yield name
 
     def _is_build_of(self, deployed: _DeployedImage, target: str) -> bool:
@@ -241,12 +266,18 @@ class _ImageSelection:
         return bool(recorded) and not self.inputs.matches(name, recorded)
 
     def _find_deployed(self, name: str) -> _DeployedImage:
-        if self._revision is None:
-            self._revision = _fetch_current_revision(self._node, self._project.name)
-        service = self._revision.get("Project", {}).get("services", {}).get(name, {})
-        pin = self._revision.get("Images", {}).get(name, {})
-        inputs = self._revision.get("BuildInputs", {}).get(name, "")
-        return _DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
+        return _read_deployed_image(self._revisions[-1], name) if self._revisions else _DeployedImage()
+
+    @cached_property
+    def _revisions(self) -> list[dict[str, Any]]:
+        return _fetch_revisions(self._node, self._project.name)
+
+
+def _read_deployed_image(revision: Mapping[str, Any], name: str) -> _DeployedImage:
+    service = revision.get("Project", {}).get("services", {}).get(name, {})
+    pin = revision.get("Images", {}).get(name, {})
+    inputs = revision.get("BuildInputs", {}).get(name, "")
+    return _DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
 
 
 def _find_published(client: DaemonClient, images: Mapping[str, str], lines: StatusLines) -> set[str]:
@@ -269,14 +300,14 @@ def _find_published(client: DaemonClient, images: Mapping[str, str], lines: Stat
         pool.shutdown(wait=False, cancel_futures=True)
 
 
-def _fetch_current_revision(node: DeployTargetNode, stack: str) -> Mapping[str, Any]:
+def _fetch_revisions(node: DeployTargetNode, stack: str) -> list[dict[str, Any]]:
     try:
         revisions: list[dict[str, Any]] = node.client.get(stack_api_path(stack))["Revisions"]
     except ApiError as error:
         if error.status not in (403, 404):  # the deploy itself reports a stack of another user
             raise
-        return {}
-    return revisions[-1] if revisions else {}
+        return []
+    return revisions
 
 
 def _without_builds(project: ComposeProject, names: Collection[str]) -> ComposeProject:

@@ -120,6 +120,13 @@ SEQUENCES = {
         "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"
     ),
     "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
+    "plan of reverted code after a failed release": (
+        f"edit build yes; up; {NEXT}; edit fault web-crash; detach; edit undo all; planned-up"
+    ),
+    "plan of reverted code after a leader change": (
+        f"edit build yes; up; {NEXT}; edit fault worker-crash; leader-kill 5; edit undo all; planned-up"
+    ),
+    "plan of reverted code after a rejected canary": "edit build yes; rotate canary 753; edit undo all; planned-up",
     "service rollback to a slow starter": "up; edit fault web-slow; up; edit fault none; up; service-rollback web",
     "scale-down that removes the canary": (
         "edit migrate none; edit canary yes; edit replicas 2; edit storage database; up; edit env next; up; drain 2; "

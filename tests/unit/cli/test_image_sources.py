@@ -156,6 +156,26 @@ def test_image_is_built_only_if_it_could_differ(cluster: FakeCluster, tmp_path: 
     assert [builds(), builds()] == [True, True]
 
 
+def test_plan_expects_the_earlier_image_of_reverted_code(cluster: FakeCluster) -> None:
+    service = {"image": PUBLISHED, "build": str(cluster.dockerfile.parent)}
+    project = ComposeProject("shop", MergedComposeFiles({"services": {"web": service}}, ""), [])
+
+    def predict(dockerfile: str) -> dict[str, tuple[str, str]]:
+        cluster.dockerfile.write_text(dockerfile)
+        selection = image_sources._ImageSelection(cluster.node, project, BuildFlags(), StatusLines(()))
+        return selection.predict_repeated_builds()
+
+    cluster.up()
+    cluster.revisions[-1]["Images"]["web"]["Digest"] = "sha256:first"
+    cluster.dockerfile.write_text("FROM scratch\nUSER 2")
+    cluster.up()
+    assert predict("FROM scratch\nUSER 3") == {}
+    assert predict("FROM scratch") == {"web": (BUILT, "sha256:first")}
+
+    cluster.revisions[-1]["Images"]["web"]["Digest"] = "sha256:second"  # `shoal compose build --no-cache`
+    assert predict("FROM scratch") == {}
+
+
 def test_image_that_was_built_from_an_archive_is_built_again(cluster: FakeCluster) -> None:
     cluster.scope = None
     cluster.up()
