@@ -9,6 +9,7 @@ from cli.provision.encryption import WIREGUARD_PORT
 from cli.provision.facts import HostFacts, Port
 from cli.provision.findings import ERROR, WARNING, Finding
 from common.protocol import checkup
+from common.version import describe_unsupported_release, is_unsupported_version
 
 _ARCHITECTURES = ("x86_64", "aarch64")  # all dependencies have wheels for these
 _MIN_FREE_BYTES = 500_000_000
@@ -68,6 +69,14 @@ def check_system(facts: HostFacts, *, can_add_archive: bool = False) -> Iterator
 
 def needs_python_archive(facts: HostFacts) -> bool:
     return facts.os_id == "ubuntu" and facts.os_version == "22.04" and not facts.python and not facts.is_in_cluster
+
+
+def check_running_release(facts: HostFacts) -> Iterator[Finding]:
+    """Refuse a host that `shoald setup` would refuse, because other steps make changes before that runs."""
+    is_running = facts.daemon is not None or facts.has_running_containers
+    is_unstamped = bool(facts.stored_node_id) and not facts.data_version  # 0.1.0 did not record its version
+    if is_running and (is_unstamped or is_unsupported_version(facts.data_version)):
+        yield Finding(facts.name, describe_unsupported_release("this running node"))
 
 
 def _check_distribution(facts: HostFacts) -> Iterator[Finding]:

@@ -65,6 +65,7 @@ class HostFacts:
     has_unfinished_upgrade: bool = False
     is_broken: bool = False  # systemd has no installation that it could start
     data_version: str = ""  # of the Shoal that last wrote to the data directory
+    has_running_containers: bool = False
     cluster_id: str = ""  # this and the next two are read from the disk
     stored_node_id: str = ""
     stored_role: str = ""
@@ -139,6 +140,7 @@ def parse_facts(name: str, output: str) -> HostFacts:
         has_unfinished_upgrade=bool(first("unfinished_upgrade")),
         is_broken=bool(first("broken")),
         data_version=first("data_version"),
+        has_running_containers=bool(first("running_containers")),
         cluster_id=first("stored_cluster_id"),
         stored_node_id=first("stored_node_id"),
         stored_role=first("stored_role"),

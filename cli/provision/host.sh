@@ -94,6 +94,7 @@ shoal_facts() {
         echo "stored_$key=$(read_json_string "$key" "$DATA/swarm/identity.json")"
     done
     echo "data_version=$(read_json_string shoal "$DATA/format.json")"
+    ! has_running_containers || echo "running_containers=yes"
     [ ! -e "$UNIT" ] || echo "shoald=$(unit_executable)"
     grep -ls '^ExecStart=.*shoald"\{0,1\}  *[^ ]' "$UNIT" | sed 's/^/custom_unit=/'
     grep -ls '^ExecStart=' "$UNIT".d/*.conf | sed 's/^/custom_unit=/'
@@ -363,6 +364,11 @@ list_cluster_volumes() {
 
 is_anonymous() {
     grep -qsF '"com.docker.volume.anonymous"' "$1"
+}
+
+# Containers outlive the daemon. Each has a monitor with files in the state directory.
+has_running_containers() {
+    grep -qsa -- '--conmon-pidfile.[/]run/shoal/' /proc/[0-9]*/cmdline
 }
 
 has_cluster_identity() {

@@ -21,7 +21,7 @@ from cli.provision.plan import HostPlan
 from cli.provision.progress import map_concurrently
 from cli.provision.remote import RemoteHost, log_in
 from cli.provision.replacement import check_replacements, find_former_nodes
-from cli.provision.versions import check_downgrade
+from cli.provision.versions import check_cluster_release, check_downgrade
 from cli.provision.volume_pool import check_volume_pools
 from common.volume_pool import AUTO
 
@@ -126,6 +126,7 @@ def _check_systems(all_facts: Sequence[HostFacts]) -> Iterator[Finding]:
     for facts in all_facts:
         if not facts.is_in_cluster:
             yield from checks.check_system(facts, can_add_archive=True)
+            yield from checks.check_running_release(facts)
     yield from checks.check_duplicates(all_facts)
 
 
@@ -139,6 +140,8 @@ def _check_can_join(
     for facts in all_facts:
         yield from plan.check_membership(facts, cluster, is_first_node=facts.name == first_node)
         yield from checks.check_ports(facts, ports.get(facts.name, ()))
+    if not all(facts.is_in_cluster for facts in all_facts):
+        yield from check_cluster_release(cluster)
     yield from check_encryption(all_facts, cluster, request.encryption)
     yield from checks.check_clocks(all_facts, cluster.clock_offset)
 

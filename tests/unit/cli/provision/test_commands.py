@@ -292,3 +292,18 @@ def test_broken_node_is_removed_only_with_force(world: FakeWorld, cluster: Clust
     code, output = cluster("remove", NODE2)
     assert (code, f"shoal cluster add {NODE2}" in output) == (1, True)
     assert (cluster("remove", "--force", NODE2)[0], world.roles()) == (0, {"node1": "manager"})
+
+
+@pytest.mark.parametrize("data_version", ["", "0.2.0.dev0"])
+@pytest.mark.parametrize("running", [{"daemon": DaemonFacts("old")}, {"has_running_containers": True}])
+def test_running_host_of_an_unsupported_release_is_refused_before_any_change(
+    world: FakeWorld, cluster: Cluster, data_version: str, running: dict[str, object]
+) -> None:
+    set_facts(world, NODE2, shoald="shoald", stored_node_id="old", data_version=data_version, **running)
+    code, output = cluster(*CREATE)
+    assert (code, world.changes) == (1, [])
+    assert "upgrade it to 0.2.0 first" in output
+
+    set_facts(world, NODE2, daemon=None, has_running_containers=False)
+    code, output = cluster(*CREATE)
+    assert code == 0, output
