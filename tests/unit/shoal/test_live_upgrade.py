@@ -1,12 +1,14 @@
 """Tests which running daemons this release refuses to replace."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 
 from common.errors import Conflict
 from common.settings import DaemonSettings
+from common.version import OLDEST_SUPPORTED_VERSION
 from shoal.directory_lock import ROOT_MODE, lock_directory
 from shoal.live_upgrade import check_live_upgrade
 
@@ -30,3 +32,10 @@ def test_unsupported_release_is_refused_only_while_it_runs(tmp_path: Path, versi
 def test_supported_release_is_replaced_while_it_runs(tmp_path: Path, version: str) -> None:
     with lock_directory("root", tmp_path, ROOT_MODE):
         check_live_upgrade(stored_node(tmp_path, version))
+
+
+def test_manual_names_the_commit_of_the_release_that_the_refusal_advises() -> None:
+    repository = Path(__file__).parents[3]
+    guide = (repository / "docs/guides/install.md").read_text()
+    [commit] = re.findall(rf"`(\w+)` \({re.escape(OLDEST_SUPPORTED_VERSION)}\)", guide)
+    assert (repository / "tests/unit/formats/releases" / commit).is_dir()
