@@ -27,12 +27,10 @@ WAIT_FOR_TTY_SIZE = 'until [ "$(stty size 2>&1)" = "{}" ]; do sleep 0.01; done; 
 async def harness(request: pytest.FixtureRequest) -> AsyncIterator[RuntimeHarness]:
     async with runtime_harness(request.param) as instance:
         yield instance
-    leftover_cgroups = [
-        mount
-        for mount in cgroup_hierarchies().mount_points()
-        if (mount / instance.settings.cgroup_root.lstrip("/")).exists()
-    ]
-    assert leftover_cgroups == []
+    parent = instance.settings.cgroup_root
+    directories = [mount / parent.lstrip("/") for mount in cgroup_hierarchies().mount_points()]
+    leftover_cgroups = [path for directory in directories for path, _, _ in os.walk(directory)]
+    assert leftover_cgroups == [], f"their processes: {Cgroup(parent).pids()}"
 
 
 def with_resources(**resources: Any) -> Any:

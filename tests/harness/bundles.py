@@ -32,6 +32,8 @@ class RuntimeHarness:
 
     def __init__(self, folder: Path, runtime: str, **settings: Any) -> None:
         self.directory = folder
+        # The default parent is a short hash of the root, which another test's daemon can share.
+        settings.setdefault("cgroup_parent", f"/{folder.name}")
         self.settings = DaemonSettings(root=folder / "root", state=folder / "state", runtime=runtime, **settings)
         self.runtime = ConmonRuntime(self.settings)
         self._container_ids: list[str] = []
@@ -102,7 +104,7 @@ class RuntimeHarness:
 @asynccontextmanager
 async def runtime_harness(runtime: str = "crun", **settings: Any) -> AsyncIterator[RuntimeHarness]:
     """Yield a started runtime on tmpfs, and remove all its containers on exit."""
-    directory = _TMPFS / f"shoal-runtime-{os.urandom(3).hex()}"
+    directory = _TMPFS / f"shoal-runtime-{os.urandom(6).hex()}"
     directory.mkdir()
     (directory / "state").mkdir()
     harness = RuntimeHarness(directory, runtime, **settings)
