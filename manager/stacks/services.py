@@ -41,10 +41,11 @@ from manager.state.slots import IdGenerator, is_job, should_task_run
 from manager.state.specs import (
     changes_target_port,
     host_mode_ports,
+    is_replaced_version,
     is_same_service_spec,
-    is_same_task_template,
     is_version_outdated,
     normalize_service_spec,
+    uses_ingress,
     without_placement,
 )
 from manager.state.update_order import expected_update_order
@@ -335,29 +336,36 @@ def _image_name(service: Service) -> str:
 
 
 def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Service) -> DeployPlanStep:
-    """Return `step` with the number of tasks to replace and the fields that cause their replacement."""
-    tasks = sum(map(should_task_run, view.find(Task, "service", old.id)))
+    """Return `step` with the number of tasks that the updater will replace, and the fields that cause their replacement."""
+    tasks = [*filter(should_task_run, view.find(Task, "service", old.id))]
+    if is_job(new) and new.spec.schedule:
+        return step
     if is_job(new):
-        return step if new.spec.schedule else replace(step, restarts=tasks, restart_causes=["updating a job reruns it"])
-    before, after = (without_placement(service.spec.task_template) for service in (old, new))
-    causes = [
-        field.name
-        for field in diff_service_specs(view, ServiceSpec(task_template=before), ServiceSpec(task_template=after))
-    ]
-    verifies_port = new.fallback is not None and changes_target_port(old.spec, new.spec)
-    if host_mode_ports(old.spec) != host_mode_ports(new.spec) or verifies_port:
-        causes.append("ports")
-    restarts = new.spec_version != old.spec_version and (not is_same_task_template(before, after) or "ports" in causes)
+        return replace(step, restarts=len(tasks), restart_causes=["updating a job reruns it"])
+
+    starts_update = new.spec_version != old.spec_version or _is_update_stuck(old)
+    restarts = sum(is_replaced_version(new, task.spec_version.index) for task in tasks)
+    if not starts_update or not restarts:
+        return step
+
     canaries = new.spec.canary.tasks if new.canary_state and new.spec.canary else 0
-    return (
-        replace(
-            step,
-            restarts=tasks,
-            canary_tasks=canaries if canaries < tasks else 0,
-            order=expected_update_order(view, new),
-            failure_action=active_update_policy(new).failure_action,
-            restart_causes=collapse_volume_fields(causes),
-        )
-        if restarts
-        else step
+    return replace(
+        step,
+        restarts=restarts,
+        canary_tasks=canaries if canaries < restarts else 0,
+        order=expected_update_order(view, new),
+        failure_action=active_update_policy(new).failure_action,
+        restart_causes=_find_restart_causes(view, old, new) or ["an unfinished update"],
     )
+
+
+def _find_restart_causes(view: StoreView, old: Service, new: Service) -> list[str]:
+    before = ServiceSpec(task_template=without_placement(old.spec.task_template))
+    after = ServiceSpec(task_template=without_placement(new.spec.task_template))
+    causes = [field.name for field in diff_service_specs(view, before, after)]
+
+    verifies_port = new.fallback is not None and changes_target_port(old.spec, new.spec)
+    joins_ingress = uses_ingress(new.spec) and not uses_ingress(old.spec)
+    if host_mode_ports(old.spec) != host_mode_ports(new.spec) or verifies_port or joins_ingress:
+        causes.append("ports")
+    return collapse_volume_fields(causes)
