@@ -170,3 +170,27 @@ def test_terminal_confirms_before_a_local_value_is_restored(
     laptop.shoal("env import .env")
     laptop.shoal("rollback")
     assert (laptop.container()["Image"], laptop.environment()) == ("app:1", {"KEY": "rotated"})
+
+
+@pytest.mark.parametrize("source", [".env", "shell"])
+@pytest.mark.parametrize(("working", "expected"), [(["first", "rotated"], "rotated"), (["first"], "first")])
+def test_failed_update_returns_to_the_last_local_values_that_worked(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, source: str, working: list[str], expected: str
+) -> None:
+    """A local value may describe the release or a developer's machine, so it is never combined with the earlier code."""
+
+    def deploy(code: int, **values: str) -> None:
+        if source == ".env":
+            laptop.write({".env": "\n".join(f"{name}={value}" for name, value in values.items())})
+        else:
+            for name, value in values.items():
+                monkeypatch.setenv(name, value)
+        laptop.shoal("up --wait", code)
+
+    web = "{image: 'app:$TAG', environment: [KEY, RELEASE], ports: ['80:80']}"
+    laptop.write({"compose.yaml": f"services: {{web: {web}}}"})
+    for value in working:
+        deploy(0, TAG="1", RELEASE="1", KEY=value)
+    deploy(1, TAG="crash", RELEASE="2", KEY="rotated")
+    running = [(each["Image"], each["Env"]) for each in running_containers(laptop)]
+    assert running == [("app:1", [f"KEY={expected}", "RELEASE=1"])]
