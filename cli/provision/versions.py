@@ -9,6 +9,8 @@ from typing import NamedTuple
 from cli.provision.build_metadata import UNDATED_SUFFIX
 from cli.provision.bundle import NO_DASHBOARD_SUFFIX, release_version
 from cli.provision.findings import ERROR, WARNING, Finding
+from cli.provision.nodes import ClusterFacts
+from common.version import describe_unsupported_release, is_unsupported_version
 
 
 class _Version(NamedTuple):
@@ -54,6 +56,13 @@ def check_adjacent(host: str, installed: str, release: str) -> Iterator[Finding]
         else:
             remedy = "it is newer than this client, so upgrade the client"
         yield Finding(host, f"runs Shoal {installed}, and only adjacent releases interoperate: {remedy}")
+
+
+def check_cluster_release(cluster: ClusterFacts) -> Iterator[Finding]:
+    """Refuse to add hosts to a cluster in which an unsupported release runs. A worker that is down may never return."""
+    for node in cluster.nodes:
+        if is_unsupported_version(node.version) and (node.role == "manager" or node.is_ready):
+            yield Finding("", describe_unsupported_release(f"{node.role} {node.hostname}"))
 
 
 def _is_known_to_have_dashboard(installed: str) -> bool:

@@ -307,3 +307,14 @@ def test_running_host_of_an_unsupported_release_is_refused_before_any_change(
     set_facts(world, NODE2, daemon=None, has_running_containers=False)
     code, output = cluster(*CREATE)
     assert code == 0, output
+
+
+def test_add_refuses_a_cluster_with_an_unsupported_release(
+    world: FakeWorld, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.unit.cli.provision.fakes.NODE_VERSION", "29.7.0+shoal.0.2.0.dev0")
+    cluster("create", NODE1)
+    world.changes.clear()
+    code, output = cluster("add", NODE2)
+    assert (code, world.changes) == (1, [])
+    assert "manager node1 is older than Shoal 0.2.0: upgrade it to 0.2.0 first" in output
