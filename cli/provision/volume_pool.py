@@ -21,7 +21,7 @@ def _check_host(host: RemoteHost, plan: HostPlan, choice: str) -> Iterator[Findi
     if choice in (AUTO, OFF) or facts.has_volume_pool:
         return
     if Step.ACTIVATE not in plan.steps:
-        text = f"already runs Shoal without a volume pool: run `shoald setup --volume-pool {choice}` on it"
+        text = f"already runs Shoal without a volume pool: run `shoald setup --volume-pool {choice} --yes` on it"
         yield Finding(facts.name, text, WARNING)
     elif choice == FILE and facts.data_filesystem != "ext4":
         text = f"a pool file needs ext4, but /var/lib/shoal is on {facts.data_filesystem}: omit --volume-pool, or pass a spare disk"
@@ -50,7 +50,7 @@ def find_missing_pools(hosts: Mapping[str, RemoteHost], plans: Sequence[HostPlan
         if _gets_pool(plan, choice) and not parse_facts(host.name, host.run("facts", host.user)).has_volume_pool:
             text = (
                 "the XFS volume pool could not be created, so replication and backups of large volumes will be slow: "
-                f"see {INSTALL_LOG} on the host, then run `shoald setup --volume-pool {FILE}` there"
+                f"see {INSTALL_LOG} on the host, then run `shoald setup --volume-pool {FILE} --yes` there"
             )
             yield Finding(plan.facts.name, text, WARNING)
 

@@ -103,7 +103,7 @@ class ComposeFence:
 def _build_placeholder_files() -> bytes:
     program = CATATONIT.find_executable()
     if not program:
-        raise Unavailable("catatonit is missing on the node: run `shoald setup` there")
+        raise Unavailable("catatonit is missing on the node: run `shoald setup --yes` there")
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", dereference=True) as archive:
         archive.add(program, "pause")
