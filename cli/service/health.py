@@ -26,8 +26,7 @@ class ServiceHealth(NamedTuple):
     `ready` counts the tasks in their desired state, including the `completed` ones, which have exited successfully.
     `outdated` counts the healthy tasks that an update has yet to replace.
 
-    `running` counts running tasks, healthy or not. `started` is true once all containers have started. Managers before 0.2.0
-    do not report these two fields.
+    `running` counts running tasks, healthy or not. `started` is true once all containers have started.
 
     `awaits_approval` means that the service waits until a user approves the canary of one of its dependencies.
     `dependency_failed` means that it waits for a dependency that has failed, and `dependency_stopped` for one that is stopped.
@@ -86,7 +85,7 @@ def _service_health(client: DaemonClient, service: Service) -> ServiceHealth:
         reported = {**reported, "Cause": read_health_cause(service)}
         fields = zip(ServiceHealth._fields, _HEALTH_KEYS, strict=True)
         return ServiceHealth(**{name: reported[key] for name, key in fields if key in reported})
-    # Managers before 0.2.0 do not report health, so derive it from the tasks.
+    # Docker's managers do not report health, so derive it from the tasks.
     mode, status, update = service["Spec"]["Mode"], service["ServiceStatus"], service.get("UpdateStatus") or {}
     tasks = current_tasks(client, service["ID"])
     done = sum(task["Status"]["State"] == "complete" for task in tasks)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from functools import cached_property
-from socket import gethostname
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -119,8 +118,8 @@ class DeployTargetNode:
         before = self._stamps_before_request.get(path) or read_file_stamp(path)
         try:
             return self.client.get(FILE_STAMP_PATH, file=path)["Stamp"] in {before, read_file_stamp(path)} - {""}
-        except ApiError as error:  # a restricted user, or a version before 0.2.0, for which the hostname must do
-            return error.status == 404 and self._info["Name"] == gethostname()
+        except ApiError:  # a restricted user
+            return False
 
 
 def _mounts_project_paths(compose: MergedComposeFiles) -> bool:

@@ -96,7 +96,7 @@ class ProjectFileSender:
             try:
                 nodes = self._client.get(_FIND_DIRECTORIES_PATH, directory=[source.location for source in sources])
             except ApiError as error:
-                if error.status in (403, 404):  # a deploy user, who cannot mount a node's directory, or an older daemon
+                if error.status == 403:  # a deploy user, who cannot mount a node's directory
                     return
                 raise
             for source in sources:

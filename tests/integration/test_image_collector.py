@@ -25,16 +25,16 @@ class Node:
     def __init__(self, images: LocalImageStore) -> None:
         self.images = images
         self.now = datetime(2026, 1, 1, tzinfo=UTC)
-        self.needed: set[str] | Unavailable | None = set()
+        self.needed: set[str] | Unavailable = set()
         self.during_query: Callable[[], Awaitable[object]] | None = None
         self.collector = UnusedImageCollector(images, self, self.find_needed, POLICY, lambda: self.now)
 
-    async def find_needed(self, images: Sequence[StoredImage]) -> set[str] | None:
+    async def find_needed(self, images: Sequence[StoredImage]) -> set[str]:
         if self.during_query:
             await self.during_query()
         if isinstance(self.needed, Unavailable):
             raise self.needed
-        return None if self.needed is None else {i.id for i in images if i.config.comment in self.needed}
+        return {i.id for i in images if i.config.comment in self.needed}
 
     def base_image_chains(self) -> Collection[tuple[str, ...]]:
         return ()
@@ -112,11 +112,10 @@ async def test_image_that_a_user_touched_is_kept(node: Node, action: str) -> Non
     assert await node.images_after(30 * DAY) == {"own", "new"}
 
 
-@pytest.mark.parametrize("response", [None, Unavailable("no manager")], ids=["older manager", "unreachable"])
-async def test_nothing_is_deleted_without_confirmation(node: Node, response: Unavailable | None) -> None:
+async def test_nothing_is_deleted_without_confirmation(node: Node) -> None:
     await node.deploy("old")
     await node.deploy("new")
-    node.needed = response
+    node.needed = Unavailable("no manager")
     await node.collector.reclaim_space(0)
     assert await node.images_after(30 * DAY) == {"old", "new"}
 

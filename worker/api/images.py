@@ -156,7 +156,7 @@ class _ImageEndpoints:
         catalog = self._images.components.catalog
         references = {stored.id: catalog.references(stored.id) for stored in images}
         try:
-            return await fetch_needed_image_names(self._manager, catalog, images) or {}
+            return await fetch_needed_image_names(self._manager, catalog, images)
         except Unavailable:
             local = (id for id, names in references.items() if not any(name.digest for name in names))
             return {str(name): id for id in local for name in references[id]}

@@ -11,7 +11,6 @@ from aiohttp import web
 from common import limits
 from common.api import http
 from common.api.filters import QueryFilters
-from common.compose.names import STACK_LABEL
 from common.errors import NotFound, Unavailable, Unsupported
 from common.model.base import EngineSpec
 from common.project_paths import stack_of_project_volume
@@ -131,14 +130,6 @@ class _VolumeEndpoints:
         idle = {info.name: info for info in prunable if not self._volumes.containers_using(info.name)}
         candidates = [candidate for info in idle.values() if (candidate := _as_candidate(info))]
         referenced = await fetch_referenced_names(self._manager, ReferenceQuery(kind="volume", candidates=candidates))
-        if referenced is None:
-            # Managers before 0.2.0 lack the endpoint. Keep every volume that was created for a service.
-            primaries = self._volumes.epochs()
-            return {
-                name
-                for name, info in idle.items()
-                if name not in primaries and {STACK_LABEL, SLOT_LABEL}.isdisjoint(info.labels or {})
-            }
         return idle.keys() - referenced
 
     def _holds_project_data(self, name: str) -> bool:

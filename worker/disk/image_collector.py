@@ -25,8 +25,8 @@ DISK_PRESSURE_POLICY = ImageRetentionPolicy(replaced=timedelta(0), removed=timed
 
 log = structlog.get_logger()
 
-# Returns the IDs of the images that the cluster needs, or None if the managers are too old to know. Raises Unavailable.
-NeededImageFinder = Callable[[Sequence[StoredImage]], Awaitable[set[str] | None]]
+# Returns the IDs of the images that the cluster needs. Raises Unavailable.
+NeededImageFinder = Callable[[Sequence[StoredImage]], Awaitable[set[str]]]
 
 
 class BuildCacheLayers(Protocol):
@@ -132,7 +132,7 @@ class UnusedImageCollector:
             needed = await self._find_needed([stored for stored in images if stored.id not in used])
         except Unavailable:
             return None
-        return None if needed is None else needed | used
+        return needed | used
 
     def _newest_by_repository(self, ids: Collection[str]) -> dict[str, float]:
         """Return the latest tag time of these images in each of their repositories."""

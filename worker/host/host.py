@@ -200,7 +200,7 @@ def _registry_config(settings: DaemonSettings) -> dict[str, Any]:
         "IndexConfigs": indexes,
         "Mirrors": mirrors[DEFAULT_DOMAIN] or None,
         "Own": local_registry_domain(settings.registry),  # the cluster's registry; Docker clients ignore this key
-        "Asks": True,  # this daemon resolves stack images; versions before 0.2.0 left that to clients
+        "Asks": True,  # clients of 0.3.0 and earlier resolve stack images themselves without it
     }
 
 

@@ -16,10 +16,10 @@ async def fetch_needed_image_ids(
     images: Sequence[StoredImage],
     *,
     ignore_pinned_tags: bool = False,
-) -> set[str] | None:
-    """Return the IDs of the needed images, or None if the managers run a version before 0.2.0. Raises Unavailable."""
+) -> set[str]:
+    """Return the IDs of the needed images. Raises Unavailable."""
     needed = await fetch_needed_image_names(manager, catalog, images, ignore_pinned_tags=ignore_pinned_tags)
-    return None if needed is None else set(needed.values())
+    return set(needed.values())
 
 
 async def fetch_needed_image_names(
@@ -28,7 +28,7 @@ async def fetch_needed_image_names(
     images: Sequence[StoredImage],
     *,
     ignore_pinned_tags: bool = False,
-) -> dict[str, str] | None:
+) -> dict[str, str]:
     """Like `fetch_needed_image_ids`, but map each name by which an image is needed to the image's ID."""
     ids_by_name = {
         str(name): stored.id for stored in images for name in (*_id_forms(stored.id), *catalog.references(stored.id))
@@ -36,7 +36,7 @@ async def fetch_needed_image_names(
     candidates = [PruneCandidate(name=name) for name in ids_by_name]
     query = ReferenceQuery(kind="image", candidates=candidates, ignore_pinned_tags=ignore_pinned_tags)
     names = await fetch_referenced_names(manager, query)
-    return None if names is None else {name: ids_by_name[name] for name in names}
+    return {name: ids_by_name[name] for name in names}
 
 
 def _id_forms(id: str) -> tuple[str, ...]:

@@ -291,7 +291,7 @@ class SwarmLifecycle:
                 response = await self._manager.call_any("GET", LEAVE_WARNINGS_PATH, None, wait=False)
         except (Unavailable, TimeoutError):
             return DataLossWarnings(warnings=[] if self._membership.is_standalone else [NO_MANAGER_WARNING])
-        except ShoalError:  # the node was already removed, or the managers run a version before 0.2.0
+        except ShoalError:  # the node was already removed
             return DataLossWarnings()
         return msgspec.json.decode(response, type=DataLossWarnings)
 

@@ -148,8 +148,8 @@ def test_ctrl_c_leaves_operation_running_in_background(
     assert "Operation continuing in background" in capsys.readouterr().out
 
 
-def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> Any:
-    """Return a client for a manager from before 0.2.0, which reports counts but no health.
+def docker_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> Any:
+    """Return a client for one of Docker's managers, which reports counts but no health.
 
     `tasks` are "SLOT STATE DESIRED", oldest first.
     """
@@ -170,30 +170,30 @@ def legacy_manager(*tasks: str, mode: str = "Replicated", update: str = "") -> A
     ("manager", "expected"),
     [
         (
-            legacy_manager("1 running running", "2 running running"),
+            docker_manager("1 running running", "2 running running"),
             ServiceHealth("well", "", desired=2, ready=2, completed=0),
         ),
         (
-            legacy_manager("1 running running", "2 complete shutdown"),
+            docker_manager("1 running running", "2 complete shutdown"),
             ServiceHealth("well", "", desired=2, ready=2, completed=1),
         ),
         (
-            legacy_manager("1 complete shutdown", "1 ready ready"),
+            docker_manager("1 complete shutdown", "1 ready ready"),
             ServiceHealth("changing", "", desired=2, ready=0, completed=0),
         ),
-        (legacy_manager(update="paused"), ServiceHealth("failed", "why", desired=2, ready=0, completed=0)),
+        (docker_manager(update="paused"), ServiceHealth("failed", "why", desired=2, ready=0, completed=0)),
         (
-            legacy_manager("0 complete complete", "1 running complete", mode="ReplicatedJob"),
+            docker_manager("0 complete complete", "1 running complete", mode="ReplicatedJob"),
             ServiceHealth("changing", "", desired=2, ready=1, completed=1),
         ),
     ],
 )
-def test_health_is_derived_from_tasks_for_older_manager(manager: Any, expected: ServiceHealth) -> None:
+def test_health_is_derived_from_tasks_for_docker_manager(manager: Any, expected: ServiceHealth) -> None:
     assert [health for _, health in fetch_service_health(manager)] == [expected]
 
 
 def test_each_slot_has_a_progress_bar() -> None:
-    tasks = current_tasks(legacy_manager("1 shutdown shutdown", "1 running running", "2 failed shutdown"), "svc")
+    tasks = current_tasks(docker_manager("1 shutdown shutdown", "1 running running", "2 failed shutdown"), "svc")
     tasks[1]["Status"]["Err"] = "no\ntable"
     assert format_task_progress_bars(tasks, 3) == [f"1/3: running   [{'=' * 50}]", "2/3: no table", "3/3: "]
 

@@ -155,5 +155,5 @@ class DnsControlServer:
 
 def _configure_client(client: SandboxDnsClient, message: Message) -> None:
     client.configure(message["zones"], message["upstreams"], message["links"])
-    client.stack = message.get("stack", "")  # daemons before 0.2.0 do not send it
+    client.stack = message["stack"]
     client.service = message.get("service", "")
