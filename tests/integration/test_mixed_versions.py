@@ -9,6 +9,11 @@ from typing import Any
 
 import pytest
 
+from cli.api.client import DaemonClient
+from cli.endpoint import parse_daemon_address
+from cli.provision.nodes import gather_cluster_facts
+from cli.provision.versions import check_cluster_release
+from common.version import describe_unsupported_release
 from examples.lab.host import REPO
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.lab import call_host_api, service_containers, tasks_on
@@ -274,3 +279,14 @@ def test_in_place_upgrade_keeps_containers_running() -> None:
         assert tasks <= tasks_on(host)
         host.docker("kill", "standalone")
         assert host.docker("wait", "standalone") == "137\n"
+
+
+@pytest.mark.parametrize(("release", "is_refused"), [("796f150c", True), (PREVIOUS_RELEASE, False)])
+def test_cluster_add_refuses_only_managers_of_an_unsupported_release(release: str, is_refused: bool) -> None:
+    with booted_lab(managers=1, workers=0) as lab:
+        [manager] = lab.hosts
+        start_cluster(lab, [manager], release)
+        cluster = gather_cluster_facts(DaemonClient(parse_daemon_address(manager.url)))
+
+    errors = [finding.text for finding in check_cluster_release(cluster)]
+    assert errors == ([describe_unsupported_release(f"manager {manager.name}")] if is_refused else [])
