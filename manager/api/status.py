@@ -50,7 +50,8 @@ class StatusApi(Endpoints):
         view = self._context.store.view()
         services = _select_services(self._context.view, stack_name)
         stacks = _select_stacks(self._context.view, stack_name)
-        if len(services) + view.count(Node) <= MAX_INLINE_SERVICES:
+        checked_nodes = 0 if stack_name else view.count(Node)
+        if len(services) + checked_nodes <= MAX_INLINE_SERVICES:
             return http.json_response(self._status_json(view, services, stacks, stack_name))
         frozen = self._context.store.frozen_view()
         return http.json_response(await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name))

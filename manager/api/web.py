@@ -78,26 +78,28 @@ class WebRoutesApi(Endpoints):
 def service_urls(view: StoreView, service: Service) -> list[str]:
     """Return the URLs of the service's routes, or an empty list if no node has a working proxy."""
     routes = served_web_routes(view, service.spec)
-    routable = routes and any(
-        node.status.state != "down" and not node.description.proxy_error for node in view.all(Node)
-    )
-    return [_route_url(view, route) for route in routes if not _has_yielded_port(view, route)] if routable else []
+    if not routes or not route_problems.has_working_proxy(view):
+        return []
+    return [_route_url(view, route) for route in routes if not _has_yielded_port(view, route)]
+
+
+def _proxy_ports(view: StoreView, route: WebRoute) -> set[int]:
+    """Return the ports on which the nodes serve the route."""
+    return {int(port) for port in view.sizes(Node, "http_port" if route.tls == TLS_OFF else "https_port")}
 
 
 def _has_yielded_port(view: StoreView, route: WebRoute) -> bool:
     """Return whether a service publishes the port of a `localhost` route. This is known before the nodes report it."""
     if not is_localhost_name(route.host):
         return False
-    index = 0 if route.tls == TLS_OFF else 1
-    ports = {node.description.proxy_listen.ports[index] for node in view.all(Node)}
-    return all(view.find(Service, "port", f"{port}/tcp") for port in ports)
+    return all(view.find(Service, "port", f"{port}/tcp") for port in _proxy_ports(view, route))
 
 
 def _route_url(view: StoreView, route: WebRoute) -> str:
     """Return the route's URL. That of a `localhost` name includes the proxy's port, since no router can translate it."""
     if is_localhost_name(route.host):
-        index, standard = (0, HTTP_PORT) if route.tls == TLS_OFF else (1, HTTPS_PORT)
-        ports = {node.description.proxy_listen.ports[index] for node in view.all(Node)}
+        standard = HTTP_PORT if route.tls == TLS_OFF else HTTPS_PORT
+        ports = _proxy_ports(view, route)
         if len(ports) == 1 and standard not in ports:
             return replace(route, host=f"{route.host}:{ports.pop()}").url
     return route.url

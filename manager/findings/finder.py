@@ -76,7 +76,7 @@ class Finder:
         """Return the part of `check_all` that concerns these services, stacks and volumes."""
         findings = [finding for subject in subjects for finding in self.check_subject(subject)]
         has_routes = any(isinstance(each, Service) and explicit_web_routes(each.spec) for each in subjects)
-        for node in self._view.all(Node):
+        for node in self._view.find(Node, "ingress_error", "true"):
             findings += ingress_findings(node, has_routes=has_routes)
         return order_findings(findings)
 

@@ -85,14 +85,22 @@ def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> 
 
 def proxy_errors_by_node(view: StoreView) -> dict[str, str]:
     """Return why nodes serve no routes at all, by node name."""
-    live = (node for node in view.all(Node) if node.status.state != "down")
-    return {node_name(node): node.description.proxy_error for node in live if node.description.proxy_error}
+    return {node_name(node): node.description.proxy_error for node in _nodes_with_failed_proxy(view)}
+
+
+def has_working_proxy(view: StoreView) -> bool:
+    live_nodes = view.count(Node) - view.size(Node, "state", "down")
+    return len(_nodes_with_failed_proxy(view)) < live_nodes
+
+
+def _nodes_with_failed_proxy(view: StoreView) -> list[Node]:
+    nodes = view.find(Node, "ingress_error", "true")
+    return [node for node in nodes if node.status.state != "down" and node.description.proxy_error]
 
 
 def find_proxy_problems(view: StoreView) -> list[ServiceProblem]:
     errors = proxy_errors_by_node(view)
-    live_nodes = view.count(Node) - view.size(Node, "state", "down")
-    level = WARNING if len(errors) < live_nodes else ERROR
+    level = WARNING if has_working_proxy(view) else ERROR
     return [ServiceProblem(PROXY, level, f"node {name}: {error}", PORT_CONFLICT_HINT) for name, error in errors.items()]
 
 
@@ -113,7 +121,8 @@ def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProb
 
 
 def _proxy_errors(view: StoreView, route: WebRoute) -> list[str]:
-    nodes, key = [*view.all(Node)], route.host_path
+    nodes = view.find(Node, "ingress_error", "true")
+    key = route.host_path
     refusals = {node.description.raw_config_errors.get(key) for node in nodes if route.haproxy_config}
     errors = {node.description.route_errors.get(key) for node in nodes if node.status.state != "down"}
     return [

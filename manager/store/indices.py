@@ -230,6 +230,13 @@ def _docker_socket_keys(service: Service) -> Iterable[str]:
     return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if has_socket else ()
 
 
+def _ingress_error_keys(node: Node) -> Iterable[str]:
+    """Return "true" if the node reports an error of its firewall, its proxy or a route."""
+    report = node.description
+    has_error = report.blocking_firewall_chain or report.proxy_error or report.route_errors or report.raw_config_errors
+    return ("true",) if has_error else ()
+
+
 def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     """Return the IDs of the nodes that have, had or will have the volume's data."""
     return dict.fromkeys(
@@ -276,6 +283,13 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "availability": _index_on("spec.availability")(lambda node: (node.spec.availability,)),
         "suspects_routes": _index_on("description.suspected_routes")(
             lambda node: ("true",) if node.description.suspected_routes else ()
+        ),
+        "ingress_error": _index_on("description")(_ingress_error_keys),
+        "http_port": _index_on("description.proxy_listen")(
+            lambda node: (str(node.description.proxy_listen.http_port),)
+        ),
+        "https_port": _index_on("description.proxy_listen")(
+            lambda node: (str(node.description.proxy_listen.https_port),)
         ),
         "standby_error": _index_on("description.standby_errors")(lambda node: node.description.standby_errors),
         "server": _index_on("description.is_server")(lambda node: ("true",) if node.description.is_server else ()),

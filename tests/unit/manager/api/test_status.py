@@ -1,6 +1,7 @@
 """Tests that the status endpoint and the route list report one verdict."""
 
 import socket
+from collections import Counter
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -35,6 +36,7 @@ from manager.web_dns import HostnameChecker
 from tests.harness.api_requests import STACKS, deploy_request, forwarded_headers, project
 from tests.harness.findings import list_findings
 from tests.unit.manager.api.api import NODE, Api
+from tests.unit.scaling.operations import count_lines
 
 ROUTE = {"x-shoal": {"web": "shop.internal:80"}}
 
@@ -255,3 +257,19 @@ async def test_route_that_replaces_port_80_does_not_conflict_with_it(manager: Ap
     assert endpoint is not None
     assert endpoint.web
     assert [port.published_port for port in endpoint.ports] == [81]
+
+
+@pytest.mark.parametrize("web", ["shop.internal:80", "shop.localhost:80"])
+async def test_work_for_a_stacks_status_does_not_grow_with_the_nodes(manager: Api, web: str) -> None:
+    await deploy(manager, **{"x-shoal": {"web": web}})
+    (node,) = manager.store.view().all(Node)
+
+    async def count_work() -> Counter[str]:
+        with count_lines() as lines:
+            await manager.get(PATH, stack="shop")
+        return lines
+
+    few = await count_work()
+    await manager.store.commit([PutObject(Node(id=f"added{number}", status=node.status)) for number in range(50)])
+    many = await count_work()
+    assert not {function: lines for function, lines in (many - few).items() if lines >= 50}
