@@ -22,6 +22,7 @@ from worker.peers.client import PeerClient
 from worker.peers.server import PeerRoute
 
 MANAGER_MOVE_PATH = "/shoal/v1/manager-move"
+EVENTS_PATH = "/shoal/v1/events"
 RETRY_BACKOFF = (0.5, 30.0)  # initial and maximum seconds
 REQUEST_TIMEOUT = 10.0  # seconds
 
@@ -79,12 +80,26 @@ class ManagerMoveAnnouncer:
         informed: set[str] = set()
         backoff = Backoff(*RETRY_BACKOFF)
         while True:
-            workers = await self._manager.get("/nodes", None, filters='{"role":["worker"]}')
-            states = {node["Description"].get("Peers"): node["Status"]["State"] for node in workers or ()}
-            informed = {address for address in informed if states.get(address) != "down"}
-            pending = [address for address in states if address and address not in informed]
-            await asyncio.gather(*(self._send(move, address, informed) for address in pending))
+            try:
+                # The stream is opened first, so that no change after the listing of the workers is missed.
+                async with self._manager.request("GET", EVENTS_PATH) as events:
+                    needs_another_round = await self._inform_workers(move, informed)
+                    if not needs_another_round:
+                        await _wait_for_node_event(events)
+            except (ShoalError, aiohttp.ClientError, OSError) as error:
+                log.debug("failed to watch the workers", error=str(error))
             await asyncio.sleep(backoff.next_delay())
+
+    async def _inform_workers(self, move: ManagerMove, informed: set[str]) -> bool:
+        """Send the move to the workers that may not know it, and return whether another round is needed."""
+        workers = await self._manager.get("/nodes", None, filters='{"role":["worker"]}')
+        if workers is None:
+            return True
+        states = {node["Description"].get("Peers"): node["Status"]["State"] for node in workers}
+        informed -= {address for address, state in states.items() if state == "down"}
+        pending = [address for address in states if address and address not in informed]
+        await asyncio.gather(*(self._send(move, address, informed) for address in pending))
+        return bool(pending)
 
     async def _send(self, move: ManagerMove, address: str, informed: set[str]) -> None:
         try:
@@ -96,3 +111,10 @@ class ManagerMoveAnnouncer:
                 informed.add(address)
         except (ShoalError, aiohttp.ClientError, OSError) as error:
             log.debug("failed to announce this manager's address", to=address, error=str(error))
+
+
+async def _wait_for_node_event(events: aiohttp.ClientResponse) -> None:
+    """Wait until a node changes or the stream ends."""
+    async for line in events.content:
+        if msgspec.json.decode(line)["Type"] == "node":
+            return
