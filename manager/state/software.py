@@ -20,13 +20,11 @@ _DATA_STORE_WORDS = {
 _MONITORING_WORDS = {
     "alloy", "collector", "exporter", "gatus", "kuma", "metrics", "netdata", "prometheus", "telegraf", "vmagent",
 }  # fmt: skip
-_BACKGROUND_WORDS = {
-    "beat", "bot", "celery", "clock", "consume", "consumer", "cron", "crond", "dramatiq", "horizon", "huey", "jobs", "qcluster",
-    "queue", "resque", "rqworker", "schedule", "scheduler", "sidekiq", "supercronic", "tasks", "worker", "workers",
+_BACKGROUND_WORDS = WORKER_PROGRAMS | {
+    "beat", "bot", "clock", "consume", "consumer", "cron", "crond", "horizon", "huey", "jobs", "qcluster", "queue", "rqworker",
+    "schedule", "scheduler", "supercronic", "tasks", "worker", "workers",
 }  # fmt: skip
-_PROXY_WORDS = {
-    "apache", "caddy", "envoy", "haproxy", "httpd", "kong", "nginx", "openresty", "proxy", "swag", "traefik", "varnish",
-}  # fmt: skip
+_PROXY_WORDS = PROXY_PROGRAMS | {"apache", "kong", "proxy", "swag", "varnish"}
 _SERVER_NAME_WORDS = {"api", "app", "backend", "fpm", "frontend", "php", "server", "site", "web"}
 _SHORT_TIMEOUT_PROXIES = {"caddy", "envoy", "haproxy", "varnish", "varnishd"}
 _OPTION_OR_WORKER_CLASS = re.compile(r"(?<!\S)-[\w-]+|(?<=corn)[._]workers?")  # --workers, uvicorn.workers
