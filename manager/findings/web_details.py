@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import UTC, datetime
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgspec
@@ -21,6 +22,8 @@ from manager.store.base import StoreView
 PORT_CONFLICT_HINT = (
     "resolve the conflict (`ss -lntp` on that node lists the listeners), or point DNS only at other nodes"
 )
+_MAX_CACHED_CHAINS = 256
+_chains_by_digest: dict[bytes, str | None] = {}
 
 
 def route_settings_json(view: StoreView, route: WebRoute) -> dict[str, Any]:
@@ -103,10 +106,22 @@ def inspect_custom_certificate(
     return CustomCertificateStatus(leaf, findings)
 
 
-@lru_cache(maxsize=256)  # validating an RSA key is slow, and the notifier checks an expiring certificate on every poll
 def _load_chain(data: bytes) -> str | None:
+    """Return the chain in a secret's data, or None if the data is invalid.
+
+    Validating an RSA key is slow, and the notifier checks an expiring certificate on every poll, so the result is cached.
+    The cache holds only a digest of the data, which contains the private key.
+    """
+    digest = hashlib.sha256(data).digest()
+    with suppress(KeyError):
+        return _chains_by_digest[digest]
+
     parsed = parse_user_certificate(data)
-    return parsed.chain if parsed else None
+    chain = parsed.chain if parsed else None
+    if len(_chains_by_digest) >= _MAX_CACHED_CHAINS:
+        _chains_by_digest.clear()
+    _chains_by_digest[digest] = chain
+    return chain
 
 
 def _subject_alternative_names(chain: str) -> set[str]:

@@ -1,6 +1,7 @@
 """Tests the API for services' web routes: validation, conflicts and status."""
 
 import asyncio
+import sys
 from base64 import b64encode
 from datetime import timedelta
 from pathlib import Path
@@ -9,13 +10,25 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Secret, Service, Task, TaskState, TaskStatus, WebCertificate, WebCertificateSpec
+from common.model import (
+    Node,
+    Secret,
+    SecretSpec,
+    Service,
+    Task,
+    TaskState,
+    TaskStatus,
+    WebCertificate,
+    WebCertificateSpec,
+    WebRoute,
+)
 from common.model.web import ProxyListenConfig
 from manager.api.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.findings.finder import create_finder
 from manager.findings.finding import Kind
+from manager.findings.web_details import inspect_custom_certificate
 from manager.state.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
@@ -234,6 +247,18 @@ async def test_route_with_custom_certificate_reports_its_status(manager: Api, tm
     invalid = await create_route("no certificate")
     assert invalid["Certificate"] is None
     assert invalid["Troubles"][1].startswith("secret pair2 contains no valid certificate")
+
+
+async def test_checking_a_custom_certificate_does_not_retain_its_key(manager: Api, tmp_path: Path) -> None:
+    files = CertificateAuthority(tmp_path / "ca").issue("own", use="server", host="shop.example.com", days=(1, 89))
+    pem = b"".join(file.read_bytes() for file in files)
+    secret = Secret(id="own", spec=SecretSpec(name="own", data=pem))
+    route = WebRoute(host="shop.example.com", certificate=secret.id)
+    await manager.store.commit([PutObject(Secret(id=secret.id, spec=SecretSpec(name="own")))])
+
+    references = sys.getrefcount(pem)
+    assert inspect_custom_certificate(manager.store.view(), route, secret.id, lambda _: secret).certificate
+    assert sys.getrefcount(pem) == references
 
 
 async def test_custom_certificate_is_the_one_that_matches_the_key(manager: Api, tmp_path: Path) -> None:
