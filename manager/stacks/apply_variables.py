@@ -13,6 +13,7 @@ from common.compose.variables import plain_key
 from common.composefile.budget import ComposeExpansionBudget
 from common.errors import Conflict
 from common.model import Deployment, Service, Stack
+from common.model.stack import ROLLED_BACK
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.partial_deploy import find_services_using, merge_with_running_services
 from manager.stacks.plan import DeployPlan
@@ -32,6 +33,7 @@ from manager.stacks.variable_templates import (
 from manager.stacks.variables import read_stored_variables, store_variables
 from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
+from manager.state.progress_lookup import find_running_revision, progress_in_revision
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 
@@ -92,12 +94,23 @@ def plan_apply_variables(
         return PlannedDeploy(plan, storing)
 
     services = [each for key in deployment.only for each in view.find(Service, "name", cluster_service_name(name, key))]
+    _check_definitions_recorded(stack, services)
     _check_dependencies_started(view, services)
     source = find_running_source(view, stack, deployment.only)
     prepared = prepare_deployment(name, replace(deployment, source=source, notes=notes))
     planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)
     planned = without_starting_services(view, planned, _is_stopped)
     return PlannedDeploy(planned.plan, [*record_variables(planned.changes, names), *storing])
+
+
+def _check_definitions_recorded(stack: Stack, services: Collection[Service]) -> None:
+    """Raise CheckoutRequired if a service's only definition is one that was rolled back, as after a failed rename."""
+    for service in services:
+        progress = progress_in_revision(find_running_revision(stack, service), service)
+        if progress and progress.state == ROLLED_BACK:
+            raise CheckoutRequired(
+                f"service {service.spec.name} was rolled back to a version that no revision has under this name"
+            )
 
 
 def _check_dependencies_started(view: StoreView, services: Collection[Service]) -> None:

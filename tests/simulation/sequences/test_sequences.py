@@ -141,6 +141,9 @@ SEQUENCES = {
     "variables after an undone rollback and an update": (
         f"up; {NEXT}; up; service-rollback web; service-rollback web; service-update web env; variable apply 1"
     ),
+    "variables after a rename was rolled back": (
+        f"edit web app; edit uploads path; up; {NEXT}; edit web web; edit fault worker-crash; detach; variable apply 48"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
