@@ -196,7 +196,12 @@ class DeploymentMonitor:
         """Return the failed and the removed services. A failed dependency counts only if no service has failed itself."""
         failed = [name for name, health in states.items() if health.failure_reason]
         failed = failed or [name for name, health in states.items() if health.dependency_failed]
+        failed = failed or [name for name, health in states.items() if self._awaits_stopped_dependency(name, health)]
         return failed + sorted(self._expected_services - states.keys())
+
+    def _awaits_stopped_dependency(self, name: str, health: ServiceHealth) -> bool:
+        """Return whether the service waits for one that the deploy has not started. A restart or restore stops it only briefly."""
+        return health.dependency_stopped and self._is_blocked(name, health)
 
     def _is_blocked(self, name: str, health: ServiceHealth) -> bool:
         return health.state == "troubled" and self._status_age(name) >= BLOCKED_START_TIMEOUT
