@@ -8,6 +8,7 @@ from aiohttp import web
 
 from common.api import http
 from common.model.volume_restore import STOPPING, VolumeRestore
+from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
 from manager.api.routes import routes
 from manager.api.server import create_local_app
 from manager.context import Context
@@ -104,6 +105,7 @@ class SimulatedDaemon:
             web.get("/containers/{id}/json", _respond_with({"State": {}})),
             web.post("/shoal/v1/stacks/{name}/files", self._store_files),
             web.post("/shoal/v1/stacks/{name}/files/check", _respond_with({})),
+            web.get(FIND_DIRECTORIES_PATH, _respond_with({})),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
             *SimulatedBuilder().routes(),
