@@ -173,10 +173,12 @@ class _RollbackPlanner:
         """Return whether the volume keeps its files, because a service that cannot return was deployed with them.
 
         Either that service or the rolled back one must run with the other's files. Only a site takes them from a working service.
+        A service that was added together with the files is part of the failed release, and keeps them only if it is a site.
         """
         if any(map(serves_requests, self._restored.values())):
             return False
-        return any(_mounted_image(other.spec, volume) == stack.files[volume].image for other in stranded)
+        keepers = (other for other in stranded if other.previous_spec or serves_requests(other))
+        return any(_mounted_image(other.spec, volume) == stack.files[volume].image for other in keepers)
 
     def _record_progress(self, stack: Stack) -> Stack:
         """Record the rollback of the services that had already reached the current revision, or their return to it."""
