@@ -27,7 +27,7 @@ from manager.state.dependencies import (
     resolve_dependency,
 )
 from manager.state.policy import service_policy
-from manager.state.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job
+from manager.state.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
 from manager.state.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_forced_restart
@@ -138,15 +138,19 @@ def _describe_dependency_failure(view: StoreView, service: Service, dependency: 
         return "was rolled back"
 
     # Retries of the dependency are awaited only while the stable version can serve.
-    is_displaced = dependency.condition == "completed" and _displaces_stable_version(target, service)
+    is_displaced = dependency.condition == "completed" and _displaces_stable_version(view, target, service)
     has_failed = has_failed_condition if service.fallback.renamed or is_displaced else has_failed_for_good
     return "failed" if has_failed(view, target, dependency.condition) else ""
 
 
-def _displaces_stable_version(migration: Service, service: Service) -> bool:
-    """Return whether the service's stable version was stopped before the migration, or has had its files replaced by it."""
+def _displaces_stable_version(view: StoreView, migration: Service, service: Service) -> bool:
+    """Return whether the service's stable version was stopped before the migration, or has had its files replaced by it.
+
+    After a stop, the migration may only be waiting for its database to start, so it is retried for the service's ready timeout.
+    """
     if service.unblocked_generation == NOT_UNBLOCKED:
-        return True
+        timeout = timedelta_from_ns(service_policy(service).ready_timeout)
+        return any(view.now - task.created_at >= timeout for task in tasks_in_phase(view, service, "pending"))
     stable = project_volume_images(service.previous_spec.task_template if service.previous_spec else None)
     delivered = project_volume_images(migration.spec.task_template)
     return any(delivered.get(volume, image) != image for volume, image in stable.items())
