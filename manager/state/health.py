@@ -329,10 +329,8 @@ def _reserves_more_than_any_node(view: StoreView, service: Service) -> bool:
 
 def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a service whose only possible errors are permanently failed tasks."""
-    if service.update_status and awaits_approval(service) and (error := _stable_version_error(view, service)):
-        return Assessment(
-            FAILING, f"tasks of the previous version cannot run: {error}; {service.update_status.message}"
-        )
+    if awaits_approval(service) and (assessment := _assess_stable_version(view, service)):
+        return assessment
     if counts.pending:
         return Assessment(CONVERGING, _describe_pending_task(view, service))
     if counts.starting:
@@ -379,16 +377,23 @@ def _assess_settled_service(view: StoreView, service: Service, counts: TaskCount
     return Assessment(CONVERGING)
 
 
-def _stable_version_error(view: StoreView, service: Service) -> str:
-    """Return why a task outside the canary is unschedulable or keeps failing, or ""."""
+def _assess_stable_version(view: StoreView, service: Service) -> Assessment | None:
+    """Report a task outside the canary that is unschedulable, keeps failing or waits for its volume."""
+    approval = service.update_status.message if service.update_status else ""
+    volume_wait = None
     for task in view.find(Task, "service", service.id):
-        if (
-            task.spec_version != service.spec_version
-            and should_task_run(task)
-            and task.status.state is not TaskState.RUNNING
-        ):
-            if task.consecutive_restarts >= FAILING_THRESHOLD:
-                return previous_task_error(view, task) or UNKNOWN_REASON
-            if task.status.err and not task.status.state.terminal:
-                return task.status.err
-    return ""
+        is_stable = task.spec_version != service.spec_version and should_task_run(task)
+        if not is_stable or task.status.state is TaskState.RUNNING:
+            continue
+        if classify_task(view, service, task) is TaskCondition.AWAITS_VOLUME:
+            reason = task.status.err or task.node_wait_reason
+            volume_wait = Assessment(DEGRADED, reason, find_task_reason(view, service, task))
+        elif error := _describe_start_error(view, task):
+            return Assessment(FAILING, f"tasks of the previous version cannot run: {error}; {approval}")
+    return volume_wait
+
+
+def _describe_start_error(view: StoreView, task: Task) -> str:
+    if task.consecutive_restarts >= FAILING_THRESHOLD:
+        return previous_task_error(view, task) or UNKNOWN_REASON
+    return "" if task.status.state.terminal else task.status.err

@@ -144,6 +144,10 @@ SEQUENCES = {
     "variables after a rename was rolled back": (
         f"edit web app; edit uploads path; up; {NEXT}; edit web web; edit fault worker-crash; detach; variable apply 48"
     ),
+    "canary while the stable tasks wait for their volume": (
+        "edit canary yes; edit uploads path; edit job yes; up; edit replicas 3; edit uploads shared; planned-up; "
+        "service-rollback web; drain 1; detach"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
