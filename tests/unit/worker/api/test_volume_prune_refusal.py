@@ -1,4 +1,4 @@
-"""Tests pruning on a node whose managers run a version before 0.2.0, which cannot report volume references."""
+"""Tests pruning on a node whose managers refuse to report volume references."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -8,7 +8,7 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from common.compose.names import STACK_LABEL
-from common.errors import Forbidden, NotFound, ShoalError
+from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.settings import DaemonSettings
 from worker.api.volumes import routes
 from worker.host.events import EventBus
@@ -17,9 +17,9 @@ from worker.volumes.local import LocalVolumeStore
 
 
 @pytest.mark.parametrize("error", [NotFound, Forbidden])
-async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path, error: type[ShoalError]) -> None:
+async def test_prune_deletes_nothing_if_the_manager_refuses(tmp_path: Path, error: type[ShoalError]) -> None:
     async def reject(*_: object) -> bytes:
-        raise error("unknown endpoint")
+        raise error("the node was removed")
 
     events = EventBus()
     volumes = LocalVolumeStore(DaemonSettings(root=tmp_path, state=tmp_path), events)
@@ -31,5 +31,6 @@ async def test_prune_keeps_volumes_that_were_created_for_services(tmp_path: Path
     manager = cast(LocalManagerClient, SimpleNamespace(call_any=reject))
 
     prune = next(route.handler for route in routes(events, volumes, manager) if route.path == "/volumes/prune")
-    await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
-    assert set(volumes.names()) == {"shop_data", "primary"}
+    with pytest.raises(Unavailable, match=r"no volume was pruned.*the node was removed"):
+        await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
+    assert set(volumes.names()) == {"unused", "shop_data", "primary"}
