@@ -52,7 +52,7 @@ BUGS = {
         "the restored volume lacks",
     ),
     Invariant.STATUS_TRUE: InjectedBug(
-        {"manager/findings/nodes.py": "node_findings = lambda *_: ()"},
+        {"manager/findings/nodes.py": "node_findings = lambda *_, **__: ()"},
         2,
         "full_disk replica",
         "has failed, but got",
