@@ -21,7 +21,7 @@ from cli.provision.facts import parse_daemon_info
 from cli.provision.findings import ERROR, WARNING, Finding
 from cli.provision.nodes import fetch_node, list_nodes, update_node
 from cli.provision.plan import CLUSTER_NAME_LABEL, HostPlan, Step
-from cli.provision.progress import HostProgress, Report, wait_until
+from cli.provision.progress import HostProgress, Report, commit_change, wait_until
 from cli.provision.replacement import replace_node
 from cli.provision.survey import Survey
 from cli.provision.traffic import JoinedHost, verify_traffic
@@ -134,7 +134,8 @@ class ClusterFormation:
             _enter_cluster(daemon, "/swarm/join", request)
         node_id = parse_daemon_info(daemon.get("/info")).node_id
         wait_until(lambda: fetch_node(self._manager, node_id).is_ready, "the node to become ready", report)
-        update_node(self._manager, node_id, labels=login_labels(self._hosts[plan.facts.name].destination))
+        labels = login_labels(self._hosts[plan.facts.name].destination)
+        commit_change(lambda: update_node(self._manager, node_id, labels=labels), report)
         self._remove_abandoned_nodes(plan.facts.hostname, node_id)
         report("joined")
         return node_id
@@ -150,7 +151,7 @@ class ClusterFormation:
         node_id, daemon = self._node_ids[plan.facts.name], self._hosts[plan.facts.name].daemon
         if Step.PROMOTE in plan.steps:
             report("promoting to manager")
-            update_node(self._manager, node_id, Role="manager")
+            commit_change(lambda: update_node(self._manager, node_id, Role="manager"), report)
         wait_until(
             lambda: fetch_node(self._manager, node_id).is_reachable_manager and list_nodes(daemon),
             "the manager to join the quorum",

@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from http import HTTPStatus
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -100,6 +101,15 @@ def update_node(client: DaemonClient, node_id: str, *, labels: Mapping[str, str]
                 raise
         else:
             return
+
+
+def delete_node(client: DaemonClient, node_id: str) -> None:
+    """Delete a node, even if it is ready. Succeeds if an earlier request has deleted it."""
+    try:
+        client.delete(object_path("nodes", node_id), force=True)
+    except ApiError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
 
 
 def parse_shoal_version(engine_version: str) -> str:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from http import HTTPStatus
 from typing import TypeVar
 
 from cli.api.errors import ApiError, CliError, ConnectError
@@ -78,3 +79,21 @@ def wait_until(condition: Callable[[], object], what: str, report: Report, timeo
             raise CliError(f"timed out after {timeout:.0f}s waiting for {what}{cause}")
         report(f"waiting for {what}")
         time.sleep(_POLL_INTERVAL)
+
+
+def commit_change(change: Callable[[], object], report: Report) -> None:
+    """Repeat an idempotent request while the managers are unavailable. Raises CliError.
+
+    Demoting the leader causes an election, which fails pending requests even if they have taken effect.
+    """
+
+    def is_committed() -> bool:
+        try:
+            change()
+        except ApiError as error:
+            if error.status == HTTPStatus.SERVICE_UNAVAILABLE and not error.is_not_a_manager:
+                raise  # wait_until retries an ApiError
+            raise CliError(error.message) from error
+        return True
+
+    wait_until(is_committed, "the managers to accept the change", report)

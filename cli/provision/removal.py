@@ -14,9 +14,9 @@ from cli.api.ssh import SshDestination
 from cli.api.urls import object_path
 from cli.provision.facts import HostFacts
 from cli.provision.findings import ERROR, WARNING, Finding
-from cli.provision.nodes import ClusterNode, fetch_node, list_nodes, update_node
+from cli.provision.nodes import ClusterNode, delete_node, fetch_node, list_nodes, update_node
 from cli.provision.plan import describe_foreign_node
-from cli.provision.progress import Report, wait_until
+from cli.provision.progress import Report, commit_change, wait_until
 from cli.provision.remote import RemoteHost
 from common.protocol.node_access import SSH_ADDRESS_LABEL
 
@@ -138,7 +138,8 @@ def drain_node(manager: DaemonClient, removal: NodeRemoval, report: Report) -> N
     def is_drained() -> bool:
         return not fetch_node(manager, node_id).is_ready or not (has_tasks() or is_sending_volumes())
 
-    update_node(manager, node_id, labels={SSH_ADDRESS_LABEL: removal.name}, Availability="drain")
+    labels = {SSH_ADDRESS_LABEL: removal.name}
+    commit_change(lambda: update_node(manager, node_id, labels=labels, Availability="drain"), report)
     wait_until(is_drained, "tasks and their volumes to move to other nodes", report, timeout=float("inf"))
     report("drained")
 
@@ -175,11 +176,10 @@ def wait_for_backups(manager: DaemonClient, removal: NodeRemoval, report: Report
 
 def remove_node(manager: DaemonClient, host: RemoteHost | None, removal: NodeRemoval, report: Report) -> None:
     node_id = removal.node.id
-    update_node(manager, node_id, Role="worker")
+    commit_change(lambda: update_node(manager, node_id, Role="worker"), report)
     if removal.node.manager_address:
         wait_until(lambda: not fetch_node(manager, node_id).manager_address, "the manager to leave the quorum", report)
     if host and removal.must_leave:
         report("leaving the cluster")
         host.run("leave")
-    wait_until(lambda: fetch_node(manager, node_id), "the managers to respond", report)
-    manager.delete(object_path("nodes", node_id), force=True)
+    commit_change(lambda: delete_node(manager, node_id), report)

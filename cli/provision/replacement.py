@@ -9,7 +9,7 @@ from cli.api.urls import object_path
 from cli.provision.facts import HostFacts
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterNode, update_node
-from cli.provision.progress import Report
+from cli.provision.progress import Report, commit_change
 from cli.provision.removal import NodeRemoval, fetch_node_data, remove_node
 from common.text.addresses import split_address
 
@@ -62,5 +62,5 @@ def replace_node(manager: DaemonClient, node_id: str, former: ClusterNode, repor
     old_spec = manager.get(object_path("nodes", former.id))["Spec"]
     new_spec = manager.get(object_path("nodes", node_id))["Spec"]
     labels = (old_spec.get("Labels") or {}) | (new_spec.get("Labels") or {})
-    update_node(manager, node_id, labels=labels, Availability=former.availability)
+    commit_change(lambda: update_node(manager, node_id, labels=labels, Availability=former.availability), report)
     remove_node(manager, None, NodeRemoval(former.hostname, former, must_leave=False), report)

@@ -60,6 +60,7 @@ class FakeWorld:
         self.nodes: dict[str, dict[str, Any]] = {}
         self.changes: list[str] = []
         self.change_limit = float("inf")  # the connection is lost during this change, which still takes effect
+        self.node_change_errors: list[ApiError] = []  # each fails one request, which still takes effect
         self.overlay_findings: list[dict[str, str]] = []
         self.node_data: list[str] = []
         self.volume_states: list[dict[str, str]] = []  # one for each request
@@ -104,6 +105,12 @@ class FakeWorld:
             apply()
             self.changes.append(description)
             self.check_connection()
+
+    def change_node(self, description: str, apply: Callable[[], object]) -> None:
+        with self.lock:
+            self.change(description, apply)
+            if self.node_change_errors:
+                raise self.node_change_errors.pop()
 
     def roles(self) -> dict[str, str]:
         return {node["Description"]["Hostname"]: node["Spec"]["Role"] for node in self.nodes.values()}
@@ -188,13 +195,17 @@ class FakeHost:
         if path.endswith("/update"):
             node = world.nodes[path.split("/")[2]]
             status = self._manager_status() if body["Role"] == "manager" else None
-            world.change(f"update {node['ID']}", lambda: node.update(Spec=body, ManagerStatus=status))
+            world.change_node(f"update {node['ID']}", lambda: node.update(Spec=body, ManagerStatus=status))
         else:
             world.change(f"{self.facts.hostname} {path}", lambda: self._enter_cluster(body))
         return None
 
     def delete(self, path: str, **_: object) -> None:
-        self._world.change(f"delete {path}", lambda: self._world.nodes.pop(path.split("/")[2]))
+        self._world.check_connection()
+        node_id = path.split("/")[2]
+        if node_id not in self._world.nodes:
+            raise ApiError(404, f"node {node_id} not found")
+        self._world.change_node(f"delete {path}", lambda: self._world.nodes.pop(node_id))
 
     def _enter_cluster(self, request: dict[str, Any]) -> None:
         if self.facts.is_in_cluster:

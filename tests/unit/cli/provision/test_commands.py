@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from cli import contexts
+from cli.api.errors import ApiError
 from cli.main import run_command_line
 from cli.provision.facts import DaemonFacts, Port
 from tests.unit.cli.provision.fakes import JOIN_TOKEN, FakeWorld, debian_host
@@ -215,6 +216,23 @@ def test_last_manager_is_not_removed(world: FakeWorld, cluster: Cluster) -> None
     code, output = cluster("remove", NODE1)
     assert (code, world.changes) == (1, [])
     assert "no manager would remain" in output
+
+
+def test_nodes_are_added_and_removed_if_an_election_fails_every_change(world: FakeWorld, cluster: Cluster) -> None:
+    world.node_change_errors = [ApiError(503, "the leader changed; the change may still commit later")] * 100
+    code, output = cluster(*CREATE)
+    assert (code, world.roles()) == (0, THREE_MANAGERS), output
+
+    code, output = cluster("remove", NODE1)
+    assert (code, world.roles()) == (0, {"node2": "manager", "node3": "manager"}), output
+
+
+def test_remove_does_not_repeat_a_rejected_change(world: FakeWorld, cluster: Cluster) -> None:
+    cluster(*CREATE)
+    world.node_change_errors = [ApiError(403, "access denied")]
+    code, output = cluster("remove", NODE1)
+    assert (code, world.roles()) == (1, THREE_MANAGERS)
+    assert "access denied" in output
 
 
 @pytest.mark.parametrize("obstacle", ["data", "unreachable"])
