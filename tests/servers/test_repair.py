@@ -37,7 +37,7 @@ def run_with_volume(host: Host, script: str) -> str:
     return host.docker("run", "--rm", "--volume", "notes:/data", "busybox", "sh", "-c", script)
 
 
-def describe_host(host: Host) -> list[str]:
+def describe_host(host: Host) -> str:
     """Return everything that an uninstallation must restore."""
     scripts = (
         "nft -s list ruleset",
@@ -46,7 +46,7 @@ def describe_host(host: Host) -> list[str]:
         "ls -A /opt /usr/local/bin /etc/systemd/system /etc/needrestart/conf.d",
         "ps -eo args | grep -E '[/]run/shoal|[h]ttpd|[w]ireguard' || true",
     )
-    return [host.run("sh", "-c", script) for script in scripts]
+    return "\n".join(host.run("sh", "-c", script) for script in scripts)
 
 
 def test_cluster_grows_to_three_managers_and_survives_new_pythons_and_a_reinstalled_server() -> None:
