@@ -89,6 +89,11 @@ def plain_key(key: str) -> str:
     return key.removeprefix(f"{DOTENV}:")
 
 
+def is_project_key(key: str) -> bool:
+    file, _ = split_variable_key(key)
+    return file in ("", DOTENV)
+
+
 def variables_of_file(stored: Mapping[str, str], file: str) -> dict[str, str]:
     """Return the variables that were imported from `file`, by name."""
     return {name: stored[variable_key(own, name)] for own, name in map(split_variable_key, stored) if own == file}

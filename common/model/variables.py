@@ -11,7 +11,11 @@ from common.model.stack import StackSpec
 
 
 class StoredVariable(Spec, frozen=True, kw_only=True):
-    """Holds one value, encrypted by the Vault, with its last change. `file` is the env file that it was imported from, if any."""
+    """Holds one value, encrypted by the Vault, with its last change. Its key is `variable_key(file, name)`.
+
+    Only `.env` is stored in `file`, and any other file is part of `name`. After a downgrade, version 0.3.0 drops `file` and would merge
+    equal names. It keeps FILE:NAME instead, and refuses to change the stack's variables.
+    """
 
     name: str
     sealed: bytes

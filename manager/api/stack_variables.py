@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 from aiohttp import web
@@ -10,9 +10,9 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
-from common.compose.variables import project_variables, variable_key
-from common.errors import Unavailable
-from common.model.variables import VariablesUpdate
+from common.compose.variables import project_variables, split_variable_key, variable_key
+from common.errors import Conflict, Unavailable
+from common.model.variables import StoredVariable, VariablesUpdate
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
@@ -39,18 +39,7 @@ class StackVariablesApi(Endpoints):
         if record is None:
             return http.json_response([])
         unapplied = find_unapplied_variables(self._context.view, stack, self._context.vault)
-        return http.json_response(
-            [
-                {
-                    "Name": each.name,
-                    "File": each.file,
-                    "By": each.author,
-                    "At": each.at,
-                    "Unapplied": variable_key(each.file, each.name) in unapplied,
-                }
-                for each in record.variables
-            ]
-        )
+        return http.json_response([_variable_json(variable, unapplied) for variable in record.variables])
 
     async def read_values(self, request: web.Request) -> web.Response:
         """Return the project variables by name, or with `files=1` a StoredVariables. A deploy needs them to load its files."""
@@ -58,7 +47,7 @@ class StackVariablesApi(Endpoints):
         with suppress(Unavailable):  # the deploy that follows reports a lost quorum
             await self._context.store.barrier()
         stored = describe_stored_variables(self._context.view, stack, self._context.vault)
-        body = stored.to_json() if http.query_bool(request, "files") else project_variables(stored.values)
+        body = stored.to_json() if http.query_bool(request, "files") else _values_without_files(stack, stored.values)
         response = http.json_response(body)
         response.headers["Cache-Control"] = "no-store"
         return response
@@ -80,3 +69,22 @@ def _accessible_stack(request: web.Request) -> str:
     stack = check_stack_name(request.match_info["name"])
     check_stack_access(stack, caller.current_caller())
     return stack
+
+
+def _variable_json(variable: StoredVariable, unapplied: Collection[str]) -> dict[str, object]:
+    key = variable_key(variable.file, variable.name)
+    file, name = split_variable_key(key)
+    return {"Name": name, "File": file, "By": variable.author, "At": variable.at, "Unapplied": key in unapplied}
+
+
+def _values_without_files(stack: str, stored: Mapping[str, str]) -> dict[str, str]:
+    """Return the project variables, which a client of 0.3.0 deploys for every env file. Raises Conflict if a file has other values."""
+    shared = project_variables(stored)
+    for key, value in stored.items():
+        file, name = split_variable_key(key)
+        if shared.get(name) != value:
+            raise Conflict(
+                f"stack {stack} has separate variables for {file}, which this client would ignore: "
+                "upgrade the client, or pass files=1 to the API"
+            )
+    return shared

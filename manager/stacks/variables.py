@@ -11,8 +11,9 @@ from common.compose.variables import (
     check_stored_variables,
     check_variable,
     find_variable_keys,
+    is_project_key,
+    plain_key,
     project_variables,
-    split_variable_key,
     variable_key,
     with_imported_file,
 )
@@ -64,7 +65,7 @@ def update_variables(stack: str, stored: Mapping[str, str], update: VariablesUpd
 
 def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vault: Vault, author: str) -> list[Change]:
     """Return the changes after which the stack has exactly these variables. Raises InvalidArgument, Conflict."""
-    if any(split_variable_key(key)[0] not in ("", DOTENV) for key in values):
+    if not all(map(is_project_key, values)):
         check_managers_support(view, ENV_FILES, "importing the env files of services")
     elif find_outdated_manager(view, ENV_FILES):
         values = project_variables(values)
@@ -84,7 +85,8 @@ def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vaul
     variables = {variable_key(each.file, each.name): each for each in record.variables}
     for key, value in values.items():
         if value != stored.get(key):
-            file, name = split_variable_key(key)
+            name = plain_key(key)
+            file = "" if name == key else DOTENV
             sealed = vault.seal(record.id, value.encode())
             variables[key] = StoredVariable(name=name, file=file, sealed=sealed, author=author, at=view.now)
     return [PutObject(replace(record, variables=[variables[key] for key in sorted(values)]))]

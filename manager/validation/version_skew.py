@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, NamedTuple
 
-from common.compose.variables import DOTENV
+from common.compose.variables import is_project_key, variable_key
 from common.errors import Conflict
 from common.model import (
     BackupTarget,
@@ -114,8 +114,11 @@ def _describe_ignored_follow_users(view: StoreView, features: Collection[str]) -
 def _describe_ignored_env_files(view: StoreView, features: Collection[str]) -> list[str]:
     if ENV_FILES in features:
         return []
-    records = view.all(StackVariables)
-    names = [record.spec.name for record in records if any(each.file not in ("", DOTENV) for each in record.variables)]
+    names = [
+        record.spec.name
+        for record in view.all(StackVariables)
+        if not all(is_project_key(variable_key(each.file, each.name)) for each in record.variables)
+    ]
     return [f"imported env files ({summarize_names(names)})"] if names else []
 
 

@@ -144,8 +144,11 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
         echo("Compose files can refer to the values. To replace an env file with them, pass --as PATH.", err=True)
     differing = [name for name, value in values.items() if shared.get(name, value) != value]
     if differing and target.name not in ("", DOTENV):
-        remedy = "to change them too, run `shoal env set .env:NAME`"
-        echo(f"WARNING: compose files still get other values for {', '.join(differing)}: {remedy}", err=True)
+        echo(
+            f"WARNING: compose files still get other values for {', '.join(differing)}. Before you deploy, compare them with "
+            f"`shoal env ls --show-values`, and correct the outdated one with `shoal env set {target.name}:NAME` or `.env:NAME`.",
+            err=True,
+        )
     _update(session, stack, {"Set": values, "File": target.name}, applies=applies)
 
 

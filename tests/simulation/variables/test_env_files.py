@@ -33,7 +33,6 @@ def test_imported_files_stay_separate(laptop: Checkout, clone: Checkout) -> None
     import_two_files(laptop, clone)
     clone.shoal("up --wait")
     assert clone.revision() == 1
-    assert clone.stored() == {}  # what a client of 0.3.0 would give to every service
 
     assert "pay.env:DB or web.env:DB" in clone.shoal("env set DB=other", 1)
     assert "is not stored" in clone.shoal("env set typo.env:DB=other", 1)
