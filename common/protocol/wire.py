@@ -39,6 +39,7 @@ from common.model.service import TargetPorts
 from common.protocol.checkup import DoctorFinding
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
+from common.version import VERSION
 
 PROTOCOL = 1
 LOG_WINDOW = 8
@@ -558,6 +559,7 @@ encode = msgspec.msgpack.Encoder().encode
 _from_worker: msgspec.msgpack.Decoder[FromWorker] = msgspec.msgpack.Decoder(FromWorker)
 _from_manager: msgspec.msgpack.Decoder[FromManager] = msgspec.msgpack.Decoder(FromManager)
 
+_DIGEST_PREFIX = f"{VERSION}:"
 _encode_canonical = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
@@ -591,10 +593,16 @@ def assignments_digest(assignments: Assignments) -> str:
     """Compute the value of `Hello.digest`, which is equal on both sides if the worker is up to date.
 
     A task's status, version and update time are excluded, because they result from the worker's own reports and are not sent
-    back.
+    back. The digest starts with the release, because adding a field to a struct can change its encoding even if the field is omitted.
     """
     tasks = {
         id: msgspec.structs.replace(task, status=TaskStatus(), version=Version(), updated_at=EPOCH)
         for id, task in assignments.tasks.items()
     }
-    return hashlib.sha256(_encode_canonical(msgspec.structs.replace(assignments, tasks=tasks))).hexdigest()
+    encoded = _encode_canonical(msgspec.structs.replace(assignments, tasks=tasks))
+    return _DIGEST_PREFIX + hashlib.sha256(encoded).hexdigest()
+
+
+def is_digest_mismatch(managers_digest: str, own_digest: str) -> bool:
+    """Return whether a manager's digest shows that the assignments differ. That of another release cannot be compared."""
+    return managers_digest.startswith(_DIGEST_PREFIX) and managers_digest != own_digest

@@ -131,6 +131,16 @@ def test_service_spec_secret_and_config_reach_every_node(lab: VersionedLab) -> N
     lab.cluster.until(lambda: not any(service_containers(host, "spec") for host in lab.hosts), "all tasks are removed")
 
 
+def test_network_doctor_finds_no_difference_between_versions(lab: VersionedLab) -> None:
+    leader = lab.hosts[0]
+    create_service(leader, "checked", "--mode", "global")
+    lab.cluster.until_running("checked", 3)
+    lab.cluster.until(lambda: "No differences on 3 nodes" in leader.shoal("network", "doctor"), "all nodes agree")
+
+    leader.docker("service", "rm", "checked")
+    lab.cluster.until(lambda: not any(service_containers(host, "checked") for host in lab.hosts), "no task remains")
+
+
 def test_overlay_ingress_and_web_route_carry_traffic_between_versions(lab: VersionedLab) -> None:
     leader, follower, worker = lab.hosts
     leader.docker("network", "create", "--driver", "overlay", "backend")

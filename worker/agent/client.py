@@ -256,7 +256,7 @@ class ManagerSession:
         await conn.send(
             await build_doctor_report(self._networks, request, digest, processor.wait_applied, self.checkup)
         )
-        if request.digest not in ("", digest):
+        if wire.is_digest_mismatch(request.digest, digest):
             raise AssignmentSequenceGap("this node's assignments differ from the manager's")
 
     async def _handle_load_request(self, request: wire.LoadRequest, conn: ManagerConnection) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.errors import ShoalError
 from common.protocol.checkup import DoctorFinding
 from common.protocol.doctor import NetworkDifference
-from common.protocol.wire import NetworkReport, NetworkRequest
+from common.protocol.wire import NetworkReport, NetworkRequest, is_digest_mismatch
 from worker.network.base import ClusterNetworks
 
 NETWORK_CHECK_TIMEOUT = 45.0  # seconds, in a whole-node check; managers give up after 60
@@ -58,7 +58,7 @@ async def build_network_report(networks: ClusterNetworks, request: NetworkReques
 
 
 def _check_assignment_digest(request: NetworkRequest, digest: str) -> list[NetworkDifference]:
-    if request.digest in ("", digest):
+    if not is_digest_mismatch(request.digest, digest):
         return []
     text = "this node's assignments differ from the manager's: they will be resent in the next session"
     return [NetworkDifference(subject="assignments", text=text)]

@@ -6,7 +6,14 @@ import msgspec
 import pytest
 
 from common.model import Secret, SecretSpec, TaskState, TaskStatus
-from common.protocol.wire import Assignments, Complete, Incremental, ServiceCredentials, assignments_digest
+from common.protocol.wire import (
+    Assignments,
+    Complete,
+    Incremental,
+    ServiceCredentials,
+    assignments_digest,
+    is_digest_mismatch,
+)
 from tests.harness.tasks import make_assignments, network, task
 from worker.agent.assignments import AssignmentSequenceGap, AssignmentSet
 
@@ -85,3 +92,13 @@ def test_digest_ignores_task_status_and_order() -> None:
     assert assignments_digest(make_assignments(task())) != assignments_digest(
         make_assignments(task(desired=TaskState.SHUTDOWN))
     )
+
+
+def test_only_a_digest_of_the_same_release_is_compared() -> None:
+    own = assignments_digest(make_assignments(task("a")))
+    other = assignments_digest(make_assignments(task("b")))
+    _, _, checksum = other.partition(":")
+
+    assert is_digest_mismatch(other, own)
+    for digest in (own, "", checksum, f"0.0.1:{checksum}"):
+        assert not is_digest_mismatch(digest, own)
