@@ -2,13 +2,15 @@
 
 import pytest
 
+from common.version import VERSION
 from tests.harness.machine import run
 from tests.harness.servers import bare_servers
 from tests.harness.upgrades import run_upgrade, write_newer_client
 
 pytestmark = pytest.mark.slow
-EARLIER = "0.2.0.dev20260101000000"
-LATER = "0.2.0.dev20260102000000"
+RELEASE = VERSION.partition(".dev")[0]
+EARLIER = f"{RELEASE}.dev20260101000000"
+LATER = f"{RELEASE}.dev20260102000000"
 
 
 def test_older_client_needs_the_flag() -> None:
