@@ -53,6 +53,11 @@ def web_cgroup_limits(systemd_vm: SystemdVm) -> list[str]:
     return systemd_vm.run("sh", "-c", script).splitlines()
 
 
+def wait_for_manager(systemd_vm: SystemdVm) -> None:
+    """Containers and the Engine API are available before the manager has started."""
+    until(lambda: systemd_vm.succeeds("shoal", "node", "ls"), "the manager responds", timeout=120, every=1)
+
+
 def test_install_restart_reboot_upgrade_and_remove(
     systemd_vm: SystemdVm, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -95,11 +100,13 @@ def check_daemon_restart(systemd_vm: SystemdVm) -> None:
 
 def check_reboot(systemd_vm: SystemdVm) -> None:
     before = systemd_vm.boot_id()
+    wait_for_manager(systemd_vm)
     systemd_vm.run("shoal", "service", "create", "--name", "steady", "box", "sleep", "100000")
     systemd_vm.succeeds("systemctl", "reboot")
     systemd_vm.wait(before)
     assert low_kernel_limits(systemd_vm) == []
     until(lambda: is_serving(systemd_vm), "the container serves requests after the reboot", timeout=120, every=1)
+    wait_for_manager(systemd_vm)
     running = ["shoal", "service", "ps", "--filter", "desired-state=running", "--format", "{{.CurrentState}}", "steady"]
     until(
         lambda: systemd_vm.run(*running).startswith("Running"),
@@ -113,6 +120,7 @@ def check_upgrade(systemd_vm: SystemdVm, directory: Path) -> None:
     before = container_pid(systemd_vm, "web")
     install(systemd_vm, UPGRADE_VERSION, directory)
     assert systemd_vm.run("shoald", "--version").split()[-1] == UPGRADE_VERSION
+    wait_for_manager(systemd_vm)
     version = ["shoal", "node", "ls", "--format", "{{.EngineVersion}}"]
     until(lambda: UPGRADE_VERSION in systemd_vm.run(*version), "the node reports its new version", every=1)
     assert container_pid(systemd_vm, "web") == before
