@@ -36,22 +36,21 @@ BASELINE_FEATURES = (
     "manual failover",
 )  # fmt: skip
 
-BACKEND_PORTS = "backend ports"  # an older node would drop `Task.backend_ports`, and its digest would differ
+BACKEND_PORTS = "backend ports"  # an older node would drop `Task.backend_ports`
 OPERATIONS = "managed operations"  # an older leader would stop services in any order, and never finish a restore
 DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and would wait for skipped migrations
 STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
 ENV_FILES = "env files"  # an older manager would mix the variables of all imported files
 STACK_BUILDS = "stack builds"  # an older leader would ignore the user of a followed stack, and requests to poll
-# An older node would drop `Task.project_files`, and its assignment digest would differ.
-FILE_GENERATIONS = "file generations"
+FILE_GENERATIONS = "file generations"  # an older node would drop `Task.project_files`
 REPOSITORY_REPORTS = "repository reports"  # an older node does not report which backups it hosts
-PEER_LIVENESS = "peer liveness"  # an older node would drop `Peer.is_down`, and its digest would differ
+PEER_LIVENESS = "peer liveness"  # an older node would drop `Peer.is_down`
 PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
 IMPORT_FENCES = "import fences"  # an older manager or node would let Compose start an imported project again
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
-STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`, and its digest would differ
+STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`
 IMAGE_COPIES = "image copies"  # likewise for `Task.image_copies`
-SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`, and its digest would differ
+SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
 # The features that this release advertises.

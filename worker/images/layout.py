@@ -19,10 +19,11 @@ import asyncio
 import errno
 import os
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from common.aio.shielded_thread import await_shielded
 from common.errors import NoSpace, ShoalError
 from worker.images.erofs import EROFS_FILENAME
 
@@ -116,7 +117,14 @@ def translate_disk_full(subject: str) -> Iterator[None]:
 
 
 async def remove_tree(*paths: Path) -> None:
-    """Remove files and directory trees of any depth, without crossing file systems. Idempotent."""
+    """Remove files and directory trees of any depth, without crossing file systems. Idempotent.
+
+    A cancellation waits for the removal, which would otherwise delete what a retry creates at the same path.
+    """
+    await await_shielded(_run_rm(paths))
+
+
+async def _run_rm(paths: Iterable[Path]) -> None:
     process = await asyncio.create_subprocess_exec(
         "rm", "-rf", "--one-file-system", "--", *map(str, paths), stderr=asyncio.subprocess.PIPE
     )
