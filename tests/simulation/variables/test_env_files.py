@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from tests.harness.git_repository import GitRepository
+from tests.simulation.sequences.target import Violation
 from tests.simulation.variables.checkout import Checkout, decline
 
 TWO_FILES = {"compose.yaml": "services: {web: {image: app, env_file: web.env}, pay: {image: app, env_file: pay.env}}"}
@@ -43,6 +44,17 @@ def test_imported_files_stay_separate(laptop: Checkout, clone: Checkout) -> None
     assert "hunter" not in output
     clone.shoal("rollback")
     assert "differs" not in laptop.shoal("plan")
+
+
+@pytest.mark.parametrize("shared", ["OTHER=1", "KEY=2"])
+def test_older_client_is_refused_if_it_would_ignore_an_imported_value(laptop: Checkout, shared: str) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}", "app.env": "KEY=1"})
+    laptop.shoal(f"env set {shared}")
+    assert len(laptop.stored()) == 1
+
+    laptop.shoal("env import app.env")
+    with pytest.raises(Violation, match="separate variables for app.env"):
+        laptop.stored()
 
 
 @pytest.mark.parametrize("file", [".env", "app.env"])
