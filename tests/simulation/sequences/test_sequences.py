@@ -24,6 +24,7 @@ SEQUENCES = {
         f"edit uploads web; up; edit fault web-crash; interrupt INT 5 up; {FAILED_MIGRATION}"
     ),
     "rollback past a migration": f"up; {NEXT}; up; rollback; stop all; start all",
+    "rollback to a first deploy without the proxy": "edit proxy proxy; partial web deps; up; rollback; up",
     "deploy during a drain": f"edit uploads web; up; drain 0; {NEXT}; up; drain 1; {NEXT}; up; drain 2; {NEXT}; up",
     "variables around a failure and a rollback": (
         f"edit uploads path; up; variable apply 1; {NEXT}; edit fault web-crash; up; variable apply 2; rollback; heal"

@@ -248,7 +248,7 @@ class StackUser:
         if not contents:
             return
         added = self.checks.revisions()[-1]
-        if not all(f"|{role}|" in json.dumps(added["Project"]) for role in ("web", "db")):
+        if not self._has_whole_site(added):
             self.checks.has_worked = False  # the user has returned to a first deploy of only some services
         if self._interruption or not candidates:
             return
@@ -271,6 +271,12 @@ class StackUser:
         if number in self.checks.verified:
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
             self.check_deployed(self.checks.verified[number], "rollback-is-exact")
+
+    def _has_whole_site(self, revision: dict) -> bool:
+        """Return whether the revision has the site, its database and a route, which may belong to the proxy."""
+        project = json.dumps(revision["Project"])
+        has_route = any(hostname in project for hostname in self.file.hostnames.values())
+        return has_route and "|web|" in project and "|db|" in project
 
     def do_rollback_to(self, index: str) -> None:
         """Return to one of the revisions that were seen working."""
