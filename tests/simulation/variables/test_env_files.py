@@ -53,7 +53,7 @@ def test_older_client_is_refused_if_it_would_ignore_an_imported_value(laptop: Ch
     assert len(laptop.stored()) == 1
 
     laptop.shoal("env import app.env")
-    with pytest.raises(Violation, match="separate variables for app.env"):
+    with pytest.raises(Violation, match="has separate variables"):
         laptop.stored()
 
 
