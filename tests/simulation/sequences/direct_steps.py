@@ -120,5 +120,8 @@ class DirectSteps:
 
 
 def _rolls_back(service: dict) -> bool:
+    """Return whether a failed update is undone. A spec from `stack deploy` has Swarm's default, which is to pause."""
     config = service["Spec"].get("UpdateConfig")
-    return config is None or config.get("FailureAction") == "rollback"
+    if config is None:
+        return "shoal.as-project" in service["Spec"]["Labels"]
+    return config.get("FailureAction") == "rollback"
