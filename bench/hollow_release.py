@@ -17,7 +17,7 @@ from statistics import median
 from bench.figure import BenchResult
 from bench.hollow import REPO, format_count
 
-RELEASE = "457761a4"  # version 0.2.0
+RELEASE = "bd34eae9"  # version 0.3.0
 ROUNDS = 3
 
 
