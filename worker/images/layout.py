@@ -19,12 +19,12 @@ import asyncio
 import errno
 import os
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from common.aio.shielded_thread import await_shielded
 from common.errors import NoSpace, ShoalError
+from common.host.child_process import kill_process
 from worker.images.erofs import EROFS_FILENAME
 
 
@@ -119,16 +119,18 @@ def translate_disk_full(subject: str) -> Iterator[None]:
 async def remove_tree(*paths: Path) -> None:
     """Remove files and directory trees of any depth, without crossing file systems. Idempotent.
 
-    A cancellation waits for the removal, which would otherwise delete what a retry creates at the same path.
+    A cancellation stops the removal, and leaves the rest for a retry or the next startup. If it continued, it could delete what
+    the retry creates. Waiting for it would delay the daemon's restart, during which no lease is renewed.
     """
-    await await_shielded(_run_rm(paths))
-
-
-async def _run_rm(paths: Iterable[Path]) -> None:
     process = await asyncio.create_subprocess_exec(
         "rm", "-rf", "--one-file-system", "--", *map(str, paths), stderr=asyncio.subprocess.PIPE
     )
-    _, stderr = await process.communicate()
+    try:
+        _, stderr = await process.communicate()
+    except asyncio.CancelledError:
+        kill_process(process)
+        await process.communicate()
+        raise
     if process.returncode:
         reason = stderr.decode(errors="replace").strip() or f"rm exited with status {process.returncode}"
         raise ShoalError(f"failed to remove files: {reason}")

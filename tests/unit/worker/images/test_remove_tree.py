@@ -10,26 +10,19 @@ from tests.harness.wait import eventually
 from worker.images.layout import remove_tree
 
 
-async def test_canceled_removal_finishes_before_its_caller_continues(
+async def test_canceled_removal_is_stopped_before_its_caller_continues(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    tree = tmp_path / "tree"
-    tree.mkdir()
-    started = tmp_path / "started"
-    released = tmp_path / "released"
-    slow_rm = tmp_path / "rm"
-    slow_rm.write_text(f'#!/bin/sh\ntouch {started}\nuntil [ -e {released} ]; do sleep 0.01; done\nexec /bin/rm "$@"\n')
-    slow_rm.chmod(0o755)
+    pid_file = tmp_path / "pid"
+    endless_rm = tmp_path / "rm"
+    endless_rm.write_text(f"#!/bin/sh\necho $$ > {pid_file}\nexec sleep 600\n")
+    endless_rm.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
 
-    removal = asyncio.create_task(remove_tree(tree))
-    await eventually(started.exists)
+    removal = asyncio.create_task(remove_tree(tmp_path / "tree"))
+    await eventually(lambda: pid_file.exists() and pid_file.read_text())
     removal.cancel()
-    await asyncio.wait([removal], timeout=0.05)
-    was_waiting = not removal.done()
-    released.touch()
+    await eventually(removal.done)
 
-    with pytest.raises(asyncio.CancelledError):
-        await removal
-    assert was_waiting
-    assert not tree.exists()
+    assert removal.cancelled()
+    assert not Path("/proc", pid_file.read_text().strip()).exists()
