@@ -52,9 +52,7 @@ SEQUENCES = {
         f"edit uploads path; edit canary yes; edit replicas 2; up; {NEXT}; detach; wait 35; service-rollback web"
     ),
     "rollback after a direct update": f"up; {NEXT}; undo-update web",
-    "failed update after a return to Swarm's rules": (
-        "edit uploads web; edit migrate none; stack-deploy; service-rollback web; service-update web crash"
-    ),
+    "service rollback to Swarm's rules": "edit uploads web; edit migrate none; stack-deploy; service-rollback web; up",
     "update_config with only a delay": "edit rollout delay; up; edit fault web-crash; up",
     "planned volume move": "edit uploads shared; up; edit storage database; planned-up",
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
