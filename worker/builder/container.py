@@ -94,7 +94,7 @@ class BuildCommandRunner:
                 async with self._runtime.oci.command_prefix_for_create() as program:
                     return await self._run(program, id, bundle, output)
         finally:
-            await asyncio.shield(remove_tree(bundle))
+            await remove_tree(bundle)
 
     async def _run(self, program: Sequence[str], id: str, bundle: Path, output: OutputCallback) -> int:
         oci, log = self._runtime.oci, bundle / "log"

@@ -119,9 +119,14 @@ def translate_disk_full(subject: str) -> Iterator[None]:
 async def remove_tree(*paths: Path) -> None:
     """Remove files and directory trees of any depth, without crossing file systems. Idempotent.
 
-    A cancellation stops the removal, and leaves the rest for a retry or the next startup. If it continued, it could delete what
-    the retry creates. Waiting for it would delay the daemon's restart, during which no lease is renewed.
+    If the caller is canceled, the removal continues in the background, so the paths must never be used again. Waiting for it
+    would delay the daemon's restart, during which no lease is renewed.
     """
+    await asyncio.shield(remove_tree_for_reuse(*paths))
+
+
+async def remove_tree_for_reuse(*paths: Path) -> None:
+    """Like `remove_tree`, but a cancellation stops the removal, which could otherwise delete what a retry creates at these paths."""
     process = await asyncio.create_subprocess_exec(
         "rm", "-rf", "--one-file-system", "--", *map(str, paths), stderr=asyncio.subprocess.PIPE
     )

@@ -62,7 +62,11 @@ _MODULES_WITH_CLOCKS = (
     "worker.storage.replication.replicator",
     "manager.recovery.backup.restoring",
 )
-_MODULES_THAT_DELETE = ("worker.volumes.local", "worker.storage.replication.replica_store")
+_REMOVAL_FUNCTIONS = (
+    "worker.volumes.local.remove_tree",
+    "worker.storage.replication.replica_store.remove_tree",
+    "worker.storage.replication.replica_store.remove_tree_for_reuse",
+)
 
 
 class VolumeBackup(NamedTuple):
@@ -459,8 +463,8 @@ def simulated_database_cluster(seed: int) -> Iterator[SimulatedDatabaseCluster]:
 
         for module in _MODULES_WITH_CLOCKS:
             stack.enter_context(patch(f"{module}.datetime", VirtualDatetime))
-        for module in _MODULES_THAT_DELETE:
-            stack.enter_context(patch(f"{module}.remove_tree", _remove_tree_in_process))
+        for function in _REMOVAL_FUNCTIONS:
+            stack.enter_context(patch(function, _remove_tree_in_process))
         for name in world.nodes:
             world.boot(name)
         yield world

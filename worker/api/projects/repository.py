@@ -23,7 +23,7 @@ from worker.builder.gitclone import (
     resolve_remote_commit,
     update_git_checkout,
 )
-from worker.images.layout import remove_tree
+from worker.images.layout import remove_tree_for_reuse
 
 # git exits with 128 for every error.
 _ACCESS_DENIED = re.compile(
@@ -53,13 +53,13 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
         _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment,
     ):
         if checkout.exists() and not await update_git_checkout(source, checkout, environment):
-            await remove_tree(checkout)
+            await remove_tree_for_reuse(checkout)
         if not checkout.exists():
             scratch = directory / "fetch"
             scratch.mkdir()
             fetched = await fetch_git_repository(source, scratch, environment)
             fetched.rename(checkout)
-            await remove_tree(scratch)
+            await remove_tree_for_reuse(scratch)
     commit, subject = await read_head_commit(checkout)
     return Checkout(checkout, RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH]))
 

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from common.aio.shielded_thread import run_in_thread_shielded
-from worker.images.layout import remove_tree
+from worker.images.layout import remove_tree_for_reuse
 from worker.runtime.syscalls import MNT_DETACH, mount, unmount
 from worker.storage.replication.free_space import available_replica_space
 from worker.storage.replication.index import MANIFESTS_DIR
@@ -44,7 +44,7 @@ class MemoryWorkspaces:
         try:
             if (volume_dir / MANIFESTS_DIR).exists():
                 await run_in_thread_shielded(shutil.copytree, volume_dir / MANIFESTS_DIR, workspace / MANIFESTS_DIR)
-            await remove_tree(*(volume_dir / cache for cache in REPLICATION_CACHE_DIRS))
+            await remove_tree_for_reuse(*(volume_dir / cache for cache in REPLICATION_CACHE_DIRS))
         except BaseException:
             self._remove(name)
             raise

@@ -28,7 +28,7 @@ from common.model import EPOCH
 from worker.host.host import filesystem_type
 from worker.host.locks import KeyedLocks
 from worker.images.diff import disk_usage
-from worker.images.layout import remove_tree, translate_disk_full
+from worker.images.layout import remove_tree, remove_tree_for_reuse, translate_disk_full
 from worker.runtime.syscalls import syncfs
 from worker.storage.replication.child_client import ReplicationHelperPool
 from worker.storage.replication.index import index_path, read_index_summary
@@ -98,7 +98,7 @@ class VolumeReplicaStore:
             await remove_tree(path)
             return
         uncommitted = [sync_dir for sync_dir in self._sync_dirs(path.name) if not (sync_dir / _COMMIT_FILE).exists()]
-        await remove_tree(path / TRANSITION_DIR, *uncommitted)
+        await remove_tree_for_reuse(path / TRANSITION_DIR, *uncommitted)
         self._replicas[path.name] = _read_metadata(path / _METADATA_FILE)
 
     def get_all(self) -> dict[str, ReplicaMetadata | None]:
@@ -123,7 +123,7 @@ class VolumeReplicaStore:
         """
         await self.replay_committed_syncs(name)
         for sync_dir in self._sync_dirs(name):
-            await remove_tree(sync_dir)
+            await remove_tree_for_reuse(sync_dir)
         return self.get(name)
 
     async def replay_committed_syncs(self, name: str) -> ReplicaMetadata | None:
@@ -138,7 +138,7 @@ class VolumeReplicaStore:
         self._open_for_sync.add(name)
         await self._discard_adopted_index(name)  # the move was aborted
         if name in self.load_errors:  # the rebuild changes the data in place, which invalidates the old metadata
-            await remove_tree(self._directory / name / _METADATA_FILE)
+            await remove_tree_for_reuse(self._directory / name / _METADATA_FILE)
         try:
             return await self.recover(name)
         except NoSpace:
@@ -147,7 +147,7 @@ class VolumeReplicaStore:
             log.warning("failed to recover replica, rebuilding it", volume=name, error=str(error))
             (self._ensure_replica_dir(name) / _METADATA_FILE).unlink(missing_ok=True)
             self._replicas[name] = None
-            await remove_tree(*self._sync_dirs(name))
+            await remove_tree_for_reuse(*self._sync_dirs(name))
             return None
 
     async def stream_manifest(self, name: str, key: bytes) -> AsyncGenerator[bytes, None]:
@@ -220,7 +220,7 @@ class VolumeReplicaStore:
             if self.get(name) is None:
                 await asyncio.to_thread(_sync_filesystem, path / _DATA_DIR)
                 self._save_metadata(name, commit.metadata)
-                await remove_tree(sync_dir)
+                await remove_tree_for_reuse(sync_dir)
                 return
             if not commit.passes or not commit.passes[-1]:
                 self._save_metadata(name, commit.metadata, durable=commit.metadata.id != self._snapshot_id(name))
@@ -268,7 +268,7 @@ class VolumeReplicaStore:
         volume_dir = self._directory / name / TRANSITION_DIR
         if index_path(volume_dir).parent.exists():
             await remove_shadows(volume_dir / "_data")
-            await remove_tree(index_path(volume_dir).parent)
+            await remove_tree_for_reuse(index_path(volume_dir).parent)
 
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:
         commit = msgspec.json.decode((sync_dir / _COMMIT_FILE).read_bytes(), type=ReplicaSyncCommit)
@@ -278,7 +278,7 @@ class VolumeReplicaStore:
                 {"do": "apply", "folder": str(data), "parts": str(sync_dir), "passes": commit.passes}
             )
             self._save_metadata(name, commit.metadata)
-        await remove_tree(sync_dir)
+        await remove_tree_for_reuse(sync_dir)
 
     def _snapshot_id(self, name: str) -> str:
         metadata = self.get(name)
@@ -309,7 +309,7 @@ class VolumeReplicaStore:
         write_file_atomically(path / _METADATA_FILE, msgspec.json.encode(metadata))
         os.rename(path / TRANSITION_DIR / "_data", path / _DATA_DIR)
         self._replicas[name] = metadata
-        await remove_tree(path / TRANSITION_DIR)
+        await remove_tree_for_reuse(path / TRANSITION_DIR)
 
     async def delete(self, name: str) -> None:
         if name in self._replicas:

@@ -7,7 +7,7 @@ import hashlib
 from pathlib import Path
 
 from common.ids import random_hex_id
-from worker.images.layout import remove_tree
+from worker.images.layout import remove_tree_for_reuse
 from worker.storage.fencing.lease import boot_id
 from worker.storage.replication.reflink import supports_reflink
 from worker.storage.replication.steps import reserved_disk_bytes
@@ -58,4 +58,4 @@ async def remove_shadows(data_dir: Path) -> None:
     if directory.exists():
         for generation in [*directory.iterdir()]:  # a partly removed generation must never be used
             await asyncio.to_thread(generation.rename, directory / random_hex_id()[:8])
-        await remove_tree(directory)
+        await remove_tree_for_reuse(directory)

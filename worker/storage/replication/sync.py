@@ -27,7 +27,7 @@ from common.ids import random_hex_id
 from common.model import EPOCH, Task, VolumePlacement
 from worker.engine.lifecycle.freezer import MAX_FREEZE_SECONDS
 from worker.host.host import filesystem_type
-from worker.images.layout import remove_tree
+from worker.images.layout import remove_tree_for_reuse
 from worker.storage.replication.catch_up import ReplicaCatchUp
 from worker.storage.replication.change_check import DirectoryTreeSignature, compute_tree_signature
 from worker.storage.replication.change_tracker import TRACKABLE_FILESYSTEMS, VolumeChangeTracker
@@ -162,13 +162,14 @@ class VolumeSync:
             if any(not isinstance(cause, TRANSFER_ERRORS) for cause in causes):
                 raise
             if any(type(cause) is ShoalError for cause in causes):
-                await remove_tree(self._index.parent)  # the index may be corrupt: force a full comparison next time
+                # The index may be corrupt: force a full comparison next time.
+                await remove_tree_for_reuse(self._index.parent)
             raise next(
                 (cause for cause in causes if isinstance(cause, ShoalError)), Unavailable(describe_errors(error))
             ) from None
 
     async def _sync(self) -> VolumeSyncResult:
-        await remove_tree(self._spool_dir)
+        await remove_tree_for_reuse(self._spool_dir)
         self._spool_dir.mkdir(mode=0o700)
         started = datetime.now(UTC)
         signature = None
