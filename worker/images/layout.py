@@ -119,8 +119,8 @@ def translate_disk_full(subject: str) -> Iterator[None]:
 async def remove_tree(*paths: Path) -> None:
     """Remove files and directory trees of any depth, without crossing file systems. Idempotent.
 
-    If the caller is canceled, the removal continues in the background, so the paths must never be used again. Waiting for it
-    would delay the daemon's restart, during which no lease is renewed.
+    If the caller is canceled, the removal continues until the daemon exits, so the paths must not be used again. Waiting for it
+    would delay a restart, during which no lease is renewed. The next startup removes what is left.
     """
     await asyncio.shield(remove_tree_for_reuse(*paths))
 

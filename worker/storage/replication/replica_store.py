@@ -266,8 +266,8 @@ class VolumeReplicaStore:
 
     async def _discard_adopted_index(self, name: str) -> None:
         volume_dir = self._directory / name / TRANSITION_DIR
+        await remove_shadows(volume_dir / "_data")  # an interrupted demotion can leave them without an index
         if index_path(volume_dir).parent.exists():
-            await remove_shadows(volume_dir / "_data")
             await remove_tree_for_reuse(index_path(volume_dir).parent)
 
     async def _apply_sync(self, name: str, sync_dir: Path) -> None:

@@ -20,6 +20,8 @@ from worker.agent.task_volumes import TaskVolumes
 from worker.host.events import EventBus
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 from worker.storage.replication.replicator import VolumeReplicator
+from worker.storage.replication.shadow_policy import shadows_dir
+from worker.volumes.epoch_record import TRANSITION_DIR
 from worker.volumes.local import LocalVolumeStore
 
 
@@ -81,3 +83,16 @@ async def test_only_an_unfinished_first_sync_is_deleted_with_its_placement(volum
 
         replicator.set_desired({}, {})
         await eventually(lambda: {path.name for path in volumes.replicas_dir.iterdir()} == {"complete", "uncontacted"})
+
+
+async def test_next_sync_removes_the_shadows_of_an_interrupted_demotion(volumes: LocalVolumeStore) -> None:
+    replicator = VolumeReplicator(volumes, create_quiescer(volumes), cast(Any, None), lambda: "b")
+    replicator.set_desired({"data": make_volume_placement()}, {})
+
+    async with background_tasks(replicator.run()):
+        await replicator.ensure_ready(())
+        shadows = shadows_dir(volumes.replicas_dir / "data" / TRANSITION_DIR / "_data")
+        (shadows / "generation").mkdir(parents=True)
+
+        await replicator.begin_sync("data", "", None)
+        assert not shadows.exists()
