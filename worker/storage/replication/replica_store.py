@@ -95,7 +95,7 @@ class VolumeReplicaStore:
         if (moved := path / TRANSITION_DIR / "_data").exists():  # crashed during a promotion or demotion
             moved.rename(path / _DATA_DIR)
         if path.name.startswith(".") or not (path / _DATA_DIR).exists():
-            await remove_tree(path)
+            await remove_tree_for_reuse(path)
             return
         uncommitted = [sync_dir for sync_dir in self._sync_dirs(path.name) if not (sync_dir / _COMMIT_FILE).exists()]
         await remove_tree_for_reuse(path / TRANSITION_DIR, *uncommitted)
