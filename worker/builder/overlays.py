@@ -87,7 +87,7 @@ class BuildStepOverlays:
         try:
             yield directory
         finally:
-            await asyncio.shield(_remove_work_dir(directory))
+            await _remove_work_dir(directory)
 
     @asynccontextmanager
     async def mount_overlay(self, stack: LayerStack, *, for_container: bool = False) -> AsyncIterator[BuildStepOverlay]:
