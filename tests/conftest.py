@@ -3,6 +3,7 @@
 import gc
 import os
 import random
+import signal
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -17,6 +18,9 @@ from common.aio import asyncio311
 from tests.harness.needs import require, summarize_skips
 
 asyncio311.patch_asyncio()
+
+# A shell starts background jobs with SIGINT ignored, and children inherit that. The tests' children must receive it.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # Deadlines are off because timing depends on machine load. Examples are the same in every run by default; use
 # --hypothesis-profile=others for random ones.

@@ -1,6 +1,5 @@
 """Provides one daemon per test module (`shoald`), with the busybox image loaded."""
 
-import signal
 from collections.abc import Iterator
 
 import pytest
@@ -9,9 +8,6 @@ from tests.harness.daemon import Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.services import Services
 from tests.harness.wait import until
-
-# A shell starts background jobs with SIGINT ignored, and children inherit that. The tests' children must receive it.
-signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(scope="module")
