@@ -71,8 +71,8 @@ def boot_lab(folder: Folder) -> DemoLab:
 
 
 def summarize_error(error: Exception) -> str:
-    """Return the last line of the error, which names the cause. Skip the marker "failed" in a host's boot log."""
-    return [line for line in str(error).splitlines() if line != "failed"][-1]
+    """Return the last line of the error, which names the cause."""
+    return str(error).splitlines()[-1]
 
 
 def set_stop_handler(handler: signal._HANDLER) -> None:

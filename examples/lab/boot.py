@@ -101,7 +101,4 @@ def main(name: str, disk: str, disks: str, code: str, hosts: str, cgroups: str) 
 
 
 if __name__ == "__main__":
-    try:
-        main(*sys.argv[1:])
-    finally:  # not reached after a successful exec
-        print("failed", flush=True)
+    main(*sys.argv[1:])

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
+import selectors
 import signal
 import subprocess
 from pathlib import Path
@@ -14,26 +14,28 @@ from examples.lab.disks import DiskBackend, ImageFileDisks, TmpfsDisks
 from examples.lab.layout import Folder, HostAddress, LabError
 from examples.lab.processes import Process, run, wait_for_condition
 
-_INIT_SCRIPT = (
-    'trap "echo failed" EXIT; mount --make-rprivate / && read -r pid _ '
-    '</proc/self/stat && echo "ready $pid" && exec catatonit -P'
-)
+_INIT_SCRIPT = 'mount --make-rprivate / && read -r pid _ </proc/self/stat && echo "ready $pid" && exec catatonit -P'
 
 
 def spawn_detached(command: list[str], output: Path) -> Process:
-    """Start a command that detaches with setsid, and wait for it to print "ready PID". Raises LabError with its output."""
-    with open(output, "wb") as file:
-        starter = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
-    code = starter.wait(30)
+    """Start a command that detaches with setsid, and wait until it prints "ready PID" or exits.
 
-    def final_output() -> list[str]:
-        words = output.read_text().split()
-        return words if code or words[-1:] == ["failed"] or words[-2:-1] == ["ready"] else []
+    That line must be all that it prints to stdout. Its stderr goes to `output`. Raises LabError with that output.
+    """
+    with open(output, "wb") as log:
+        starter = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log)
+    assert starter.stdout is not None
 
-    with contextlib.suppress(LabError):
-        wait_for_condition(final_output, "the process is ready", timeout=10, every=0.005)
-    words = final_output()
-    process = Process.from_pid(int(words[-1])) if words[-2:-1] == ["ready"] else None
+    # The pipe closes only when the command has exited, so the log is complete by then.
+    with starter.stdout as pipe, selectors.DefaultSelector() as selector:
+        selector.register(pipe, selectors.EVENT_READ)
+        starter.wait(30)
+        wait_for_condition(lambda: selector.select(0), f"the process that logs to {output} is ready", every=0.005)
+        line = pipe.readline()
+
+    process = None
+    if line.startswith(b"ready "):
+        process = Process.from_pid(int(line.removeprefix(b"ready ")))
     if process is None:
         raise LabError(f"process failed to start:\n{output.read_text()}".rstrip())
     return process

@@ -87,7 +87,7 @@ def test_demo_falls_back_to_a_single_node_if_lab_hosts_cannot_boot(tmp_path: Pat
         "unshare", "--mount", "sh", "-c", EXHAUST_OVERLAY_DEPTH, "sh", str(tmp_path), CLUSTER_DEMO
     )
     assert FALLBACK_NOTE in output
-    assert re.search(r"Reason: .*/var/lib", output, re.DOTALL)
+    assert re.search(r"Reason: .*/var/lib", output, re.DOTALL), output
     assert SINGLE_NODE_SUCCESS in output
     assert "Traceback" not in output
 

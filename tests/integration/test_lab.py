@@ -277,6 +277,12 @@ def test_unknown_host_unknown_lab_and_duplicate_lab_are_errors(lab: Lab, tmp_pat
         Lab.up(lab.folder, lab.blueprint)
 
 
+def test_process_that_fails_to_start_is_reported_with_its_complete_output(lab: Lab, tmp_path: Path) -> None:
+    slow_failure = "echo mount failed >&2; sleep 0.2; echo no such device >&2; exit 1"
+    with pytest.raises(LabError, match=r"failed to start:\nmount failed\nno such device$"):
+        lab.rack.spawn("sh", "-c", slow_failure, output=tmp_path / "output.log")
+
+
 def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
     """Simulate a creator that was killed before it recorded the lab's processes, while a client outside the hosts still runs."""
     directory = Folder.named("lost", tmp_path)
