@@ -30,7 +30,10 @@ def spawn_detached(command: list[str], output: Path) -> Process:
     with starter.stdout as pipe, selectors.DefaultSelector() as selector:
         selector.register(pipe, selectors.EVENT_READ)
         starter.wait(30)
-        wait_for_condition(lambda: selector.select(0), f"the process that logs to {output} is ready", every=0.005)
+        try:
+            wait_for_condition(lambda: selector.select(0), "the process is ready", every=0.005)
+        except LabError as error:
+            raise LabError(f"{error}\n{output.read_text()}".rstrip()) from None
         line = pipe.readline()
 
     process = None
