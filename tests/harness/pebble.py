@@ -64,8 +64,13 @@ class Pebble:
                 process = subprocess.Popen([*self._prefix, *command], env=env, stdout=output, stderr=output)
                 stack.callback(process.wait)
                 stack.callback(process.kill)
-            until(lambda: b"Listening on" in self.log.read_bytes(), "Pebble is listening")
+            until(self._is_listening, lambda: f"Pebble is listening; its log:\n{self.log.read_text()}")
             yield
+
+    def _is_listening(self) -> bool:
+        """Check the sockets, because both servers log their addresses before they bind them."""
+        sockets = run(*self._prefix, "ss", "-Hltun").split()
+        return all(f"{self.address}:{port}" in sockets for port in (self.port, self.dns, self._management_port))
 
     def configure_dns(self, path: str, **body: Any) -> None:
         """Call the DNS server's management API, for example `set-default-ipv4 ip=…` or `set-txt host=… value=…`."""

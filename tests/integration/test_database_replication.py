@@ -5,6 +5,7 @@ import shutil
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,21 @@ def replica_path(node: Daemon, name: str = "shop_data") -> Path | None:
     return directory / "data" if (directory / "copy.json").exists() else None
 
 
+def copy_between_syncs(replica: Path, target: Path) -> bool:
+    """Copy a live replica, and return whether no sync was applied to it in the meantime."""
+    metadata_file = replica.parent / "copy.json"
+    metadata = metadata_file.read_bytes()
+    shutil.rmtree(target, ignore_errors=True)
+    try:
+        shutil.copytree(replica, target)
+    except shutil.Error:  # a sync deleted a file
+        return False
+
+    # A sync writes commit.json before it modifies the replica, and deletes it after it has replaced the metadata.
+    is_applying = any(replica.parent.glob("run-*/commit.json"))
+    return not is_applying and metadata_file.read_bytes() == metadata
+
+
 def is_consistent(database: Path) -> bool:
     """Return whether the database is intact and its total balance, which transfers preserve, is unchanged."""
     with closing(sqlite3.connect(database)) as db:
@@ -80,8 +96,9 @@ def test_replicas_of_database_under_writes_are_consistent(nodes: DaemonCluster, 
             timeout=60,
         )
         assert replica is not None
-        shutil.copytree(replica, tmp_path / str(number))
-        assert is_consistent(tmp_path / str(number) / "bank.db")
+        copy = tmp_path / str(number)
+        until(partial(copy_between_syncs, replica, copy), "the replica is copied while no sync modifies it")
+        assert is_consistent(copy / "bank.db")
 
 
 HOOKS_PROJECT = """

@@ -8,6 +8,8 @@ import pytest
 from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
+from worker.runtime.cgroups import Cgroup
+from worker.runtime.layout import OciBundleLayout
 from worker.storage.fencing.deadline_file import SUSPENDED_MARKER
 from worker.storage.fencing.lease import seconds_since_boot
 
@@ -93,8 +95,14 @@ def redeploy(lab_cluster: ClusterLab, directory: Path, options: str) -> tuple[Ho
     return primary, next(host for host in lab_cluster.workers if host is not primary)
 
 
+def suspended_bundles(host: Host) -> list[Path]:
+    return [marker.parent for marker in host.root.glob(f"run/shoal/containers/*/{SUSPENDED_MARKER}")]
+
+
 def is_suspended(host: Host) -> bool:
-    return any(host.root.glob(f"run/shoal/containers/*/{SUSPENDED_MARKER}"))
+    """Return whether a container is marked as suspended and has frozen, which happens after it is marked."""
+    cgroup_paths = [OciBundleLayout(bundle.name, bundle).cgroup_path() for bundle in suspended_bundles(host)]
+    return any(Cgroup(host.group.path + path).is_fully_frozen() for path in cgroup_paths)
 
 
 def test_isolated_primary_pauses_its_writer_until_the_partition_heals(lab_cluster: ClusterLab, tmp_path: Path) -> None:
@@ -107,7 +115,7 @@ def test_isolated_primary_pauses_its_writer_until_the_partition_heals(lab_cluste
 
     lab_cluster.heal()
     lab_cluster.cluster.until(lambda: written_lines(primary)[-1] != last, "writes resume", timeout=120)
-    assert not is_suspended(primary)
+    lab_cluster.cluster.until(lambda: not suspended_bundles(primary), "the writer is no longer marked as suspended")
 
 
 def test_manual_failover_keeps_the_writes_of_the_unfenced_primary(lab_cluster: ClusterLab, tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -43,7 +44,8 @@ class FakeContainer:
         joins = "; ".join(f"echo $$ >{controller_dir}/cgroup.procs" for controller_dir in controller_dirs)
         self.process = subprocess.Popen(["sh", "-c", f"{joins}; {_SURVIVE_SIGTERM_SCRIPT}", str(self.output_file)])
         self._pid_file.write_text(str(self.process.pid))
-        until(lambda: self.output_file.exists() and len(self.group.pids()) > 2, "the process and its child are running")
+        until(lambda: _read_or_empty(self.output_file) == b"ready\n", "the process handles SIGTERM")
+        until(lambda: len(self.group.pids()) > 2, "the process and its child are running")
 
     def make_deadline(self, stop_after: float, kill_after: float) -> FencingDeadline:
         freezer = str(self.group.thaw_file_and_value[0])
@@ -53,7 +55,8 @@ class FakeContainer:
 
     def remove(self) -> None:
         for pid in self.group.pids():
-            os.kill(pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
         self.process.wait()
         until(self.group.try_remove, "the cgroup is removed")
 
@@ -121,8 +124,9 @@ def test_watchdog_kills_a_suspended_container_without_resuming_it(tmp_path: Path
 
 def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: Path, container: FakeContainer) -> None:
     pid = start_watchdog(tmp_path, seconds_since_boot(), container.make_deadline(FAR_DEADLINE, FAR_DEADLINE))
-    assert os.getsid(pid) == pid != os.getsid(0), "the watchdog outlives its parent"
-    assert Path(f"/proc/{pid}/oom_score_adj").read_text() == lowest_oom_score_adj()
+    until(lambda: os.getsid(pid) == pid, "the watchdog has its own session, so it outlives its parent")
+    oom_score_adj = Path(f"/proc/{pid}/oom_score_adj")
+    until(lambda: oom_score_adj.read_text() == lowest_oom_score_adj(), "the OOM killer spares the watchdog")
     memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)
     assert int(memory.split()[1]) < 8000, f"kB, with Python {sys.version}"
     assert container.process.poll() is None

@@ -54,7 +54,7 @@ ANONYMOUS_VOLUME_COMPOSE = """
 services:
   db:
     image: busybox:latest
-    command: ["sh", "-c", "ls /own /data; mkdir -p /own; touch /own/row /data/row; exec sleep 100000"]
+    command: ["sh", "-c", "ls /own /data; mkdir -p /own; touch /own/row /data/row; echo started; exec sleep 100000"]
     environment: {LEVEL: "${LEVEL}"}
     restart: always
     stop_signal: SIGKILL
@@ -334,6 +334,7 @@ def test_data_outside_named_volumes_persists_as_in_docker_compose(project: Compo
         """Return the directories in which the current task found earlier data at startup."""
         [task] = services.running("shop_db")
         id = task["Status"]["ContainerStatus"]["ContainerID"]
+        until(lambda: "started" in services.daemon.docker("logs", id), "the task has listed and written its data")
         log = services.daemon.docker("logs", id)
         return tuple(directory for directory in ("/own", "/data") if f"{directory}:\nrow" in log)
 
