@@ -17,6 +17,7 @@ from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
+from common.fs.durable import write_file_atomically
 from examples.lab.hosts import Host, Lab
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.machine import run
@@ -46,7 +47,9 @@ class FakeEcr:
     def expire(self) -> None:
         """Invalidate all tokens issued so far."""
         self.token = os.urandom(24).hex()
-        self._passwords.write_text(run("htpasswd", "-nbB", "-C", "4", "AWS", self.token))
+        entry = run("htpasswd", "-nbB", "-C", "4", "AWS", self.token)
+        # The registry caches the file by its modification time, so it would keep a partially written one.
+        write_file_atomically(self._passwords, entry.encode(), durable=False)
 
     def handle_request(self, target: str, authorization: str) -> tuple[int, object]:
         """Handle an API request. Only the access key ID is checked, not the signature."""

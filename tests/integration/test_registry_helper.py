@@ -4,12 +4,17 @@ from pathlib import Path
 
 import pytest
 
+from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.harness.ecr import AWS_ENVIRONMENT, KEY, REGISTRY, SECRET, ecr
 from tests.harness.lab import call_host_api, lab
 from tests.harness.services import SLEEP
 
 IMAGE = f"{REGISTRY}/app:1"
+
+
+def credential_errors(manager: Host) -> list[str]:
+    return [credentials["Trouble"] for credentials in call_host_api(manager, "/shoal/v1/cluster/accounts")]
 
 
 @pytest.mark.slow
@@ -45,7 +50,11 @@ def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatc
             "the pull with the expired token is denied",
         )
         manager.kill_daemon("manager")  # a new leader runs the helper immediately, not after 10 minutes
-        cluster_lab.cluster.until_running("app", 1)
-        assert [credentials["Trouble"] for credentials in call_host_api(manager, "/shoal/v1/cluster/accounts")] == [""]
+        try:
+            cluster_lab.cluster.until_running("app", 1)
+        except LabError as error:
+            error.add_note(f"errors of the credentials: {credential_errors(manager)}\n{manager.tail()}")
+            raise
+        assert credential_errors(manager) == [""]
         for host in cluster_lab.hosts:
             assert not [text for text in (SECRET, amazon.token) if text in host.log.read_text()]
