@@ -21,6 +21,7 @@ from typing import Any
 from tests.harness import api, warm
 from tests.harness.machine import Snapshot, mounts_below, processes_of, run, snapshot
 from tests.harness.wait import until
+from worker.runtime.cgroups import Cgroup
 
 REPO = Path(__file__).resolve().parents[2]
 TMPFS_DIR = Path("/dev/shm")
@@ -221,6 +222,7 @@ class Daemon:
                 self.process.kill()
                 self.process.wait(10)
         self._clean_up_leftovers()
+        self._remove_cgroups()
         if not self.shares_netns:
             _ip(f"netns del {self.netns}", f"netns del {self.outside}", check=False)
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -235,6 +237,14 @@ class Daemon:
             _kill(pid)
         for mount_point in sorted(mounts_below(directories), reverse=True):
             run("umount", "-l", mount_point, check=False)
+
+    def _remove_cgroups(self) -> None:
+        """Remove the cgroups of the containers that outlived the daemon, once their killed processes have exited."""
+        from common.settings import DaemonSettings
+
+        top = Cgroup(DaemonSettings(root=self.root, state=self.state).former_cgroup_root)  # also holds `cgroup_root`
+        with suppress(AssertionError):  # a busy cgroup must not prevent the rest of the cleanup
+            until(top.try_remove, "the daemon's cgroups are removed", timeout=5)
 
 
 def _ip(*commands: str, netns: str = "", check: bool = True) -> None:
