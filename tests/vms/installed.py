@@ -146,6 +146,11 @@ class SystemdVm:
         until(lambda: self.boot_id() not in ("", old_boot_id), "SSH login succeeds", timeout=_BOOT_TIMEOUT, every=1)
         assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
 
+    def console_tail(self, lines: int = 80) -> str:
+        """Return the end of the console, which shows a panic of the guest's kernel."""
+        text = self.console.read_text(errors="replace") if self.console.exists() else ""
+        return "\n".join(text.splitlines()[-lines:])
+
     def copy(self, file: Path) -> str:
         """Copy a file into the VM and return its path there."""
         guest_path = f"/root/{file.name}"
@@ -161,6 +166,9 @@ def boot_systemd_vm(directory: Path, *, selinux: bool = False) -> Iterator[Syste
     try:
         vm.wait()
         yield vm
+    except AssertionError as error:
+        error.add_note(f"exit code of QEMU: {qemu.poll()}; end of the console:\n{vm.console_tail()}")
+        raise
     finally:
         qemu.kill()
         qemu.wait()
