@@ -19,7 +19,7 @@ from examples.lab import cgroups, clock
 from examples.lab.cgroups import LabCgroup
 from examples.lab.layout import HostAddress, LabError
 from examples.lab.nat import NatKind, nat_setup_script
-from examples.lab.processes import Process, run, wait_for_condition
+from examples.lab.processes import Process, read_log_tail, run, wait_for_condition
 from examples.lab.rack import spawn_detached
 
 if TYPE_CHECKING:
@@ -356,7 +356,7 @@ class Host:
             return False
 
     def tail(self, lines: int = 20) -> str:
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
+        return read_log_tail(self.log, lines)
 
 
 def _runs_subcommand(process: Process, word: str) -> bool:

@@ -83,6 +83,14 @@ def run(*command: str, stdin: str | None = None, timeout: float = 120) -> str:
     return done.stdout
 
 
+def read_log_tail(log: Path, lines: int) -> str:
+    """Return the last lines of a process's log, or "" if it does not exist yet."""
+    if not log.exists():
+        return ""
+    text = log.read_text(errors="replace")
+    return "\n".join(text.splitlines()[-lines:])
+
+
 def wait_for_condition(
     condition: Callable[[], object], what: str, *, timeout: float = 30.0, every: float = 0.02
 ) -> None:

@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from examples.lab.processes import read_log_tail
 from tests.harness import api, warm
 from tests.harness.machine import Snapshot, mounts_below, processes_of, run, snapshot
 from tests.harness.wait import until
@@ -114,7 +115,7 @@ class Daemon:
         return None
 
     def tail(self, lines: int = 40) -> str:
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:]) if self.log.exists() else ""
+        return read_log_tail(self.log, lines)
 
     def stop(self) -> int:
         """Send SIGTERM, wait and return the exit code."""

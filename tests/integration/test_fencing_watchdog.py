@@ -126,7 +126,8 @@ def test_watchdog_is_detached_small_and_rereads_deadlines_when_woken(tmp_path: P
     pid = start_watchdog(tmp_path, seconds_since_boot(), container.make_deadline(FAR_DEADLINE, FAR_DEADLINE))
     until(lambda: os.getsid(pid) == pid, "the watchdog has its own session, so it outlives its parent")
     oom_score_adj = Path(f"/proc/{pid}/oom_score_adj")
-    until(lambda: oom_score_adj.read_text() == lowest_oom_score_adj(), "the OOM killer spares the watchdog")
+    lowest = lowest_oom_score_adj()
+    until(lambda: oom_score_adj.read_text() == lowest, "the watchdog has the lowest allowed oom_score_adj")
     memory = next(line for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "RssAnon" in line)
     assert int(memory.split()[1]) < 8000, f"kB, with Python {sys.version}"
     assert container.process.poll() is None

@@ -53,7 +53,7 @@ def test_tasks_start_after_expired_token_is_refreshed(tmp_path: Path, monkeypatc
         try:
             cluster_lab.cluster.until_running("app", 1)
         except LabError as error:
-            error.add_note(f"errors of the credentials: {credential_errors(manager)}\n{manager.tail()}")
+            error.add_note(f"credential errors: {credential_errors(manager)}; last log lines:\n{manager.tail()}")
             raise
         assert credential_errors(manager) == [""]
         for host in cluster_lab.hosts:

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from common.host.requirements import REQUIREMENTS
+from examples.lab.processes import read_log_tail
 from examples.lab.vms import image
 from examples.lab.vms.accelerator import EMULATION_KERNEL_ARGS, choose_accelerator
 from examples.lab.vms.files import VmImage
@@ -146,11 +147,6 @@ class SystemdVm:
         until(lambda: self.boot_id() not in ("", old_boot_id), "SSH login succeeds", timeout=_BOOT_TIMEOUT, every=1)
         assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
 
-    def console_tail(self, lines: int = 80) -> str:
-        """Return the end of the console, which shows a panic of the guest's kernel."""
-        text = self.console.read_text(errors="replace") if self.console.exists() else ""
-        return "\n".join(text.splitlines()[-lines:])
-
     def copy(self, file: Path) -> str:
         """Copy a file into the VM and return its path there."""
         guest_path = f"/root/{file.name}"
@@ -167,7 +163,8 @@ def boot_systemd_vm(directory: Path, *, selinux: bool = False) -> Iterator[Syste
         vm.wait()
         yield vm
     except AssertionError as error:
-        error.add_note(f"exit code of QEMU: {qemu.poll()}; end of the console:\n{vm.console_tail()}")
+        console = read_log_tail(vm.console, 80)  # shows a panic of the guest's kernel
+        error.add_note(f"QEMU exit code: {qemu.poll()}; last console lines:\n{console}")
         raise
     finally:
         qemu.kill()
