@@ -9,9 +9,12 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from common.model import NetworkSpec
 from tests.harness.netns import in_namespace, socket_in
 from tests.harness.networks import NetworkTestbed, address, address6, network_testbed, static_attachment
+from worker.network.names import files
 from worker.network.resolver import wire as dns_wire
 from worker.network.resolver.wire import AAAA, NOERROR, NXDOMAIN, PTR, SERVFAIL, A
 
@@ -203,6 +206,27 @@ async def test_loopback_upstream_is_queried_from_the_host_namespace() -> None:
         one = await node.open("one", "net")
         async with upstream_dns_server(node.host.inside, "127.0.0.53", {"example.test": "192.0.2.1"}):
             assert await dns_lookup(one.path, "example.test") == (NOERROR, ["192.0.2.1"])
+
+
+async def test_only_the_default_bridge_bypasses_systemd_resolved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(files, "HOST_RESOLV_CONF", str(tmp_path / "stub"))
+    monkeypatch.setattr(files, "SYSTEMD_RESOLV_CONF", str(tmp_path / "upstream"))
+    async with network_testbed() as node:
+        former_upstream = f"nameserver {node.host.outside_address}\n"
+        (tmp_path / "stub").write_text("nameserver 127.0.0.53\n")
+        (tmp_path / "upstream").write_text(former_upstream)
+        await create_user_network(node)
+
+        embedded = await node.open("one", "net")
+        async with upstream_dns_server(node.host.inside, "127.0.0.53", {"example.test": "192.0.2.1"}):
+            assert await dns_lookup(embedded.path, "example.test") == (NOERROR, ["192.0.2.1"])
+
+        on_host = await node.open("two", "host")
+        on_bridge = await node.open("three", "bridge")
+        assert on_host.resolv_conf.read_text() == "nameserver 127.0.0.53\n"
+        assert on_bridge.resolv_conf.read_text() == former_upstream
 
 
 async def test_internal_networks_do_not_forward_queries() -> None:

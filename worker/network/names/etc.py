@@ -20,11 +20,13 @@ class ContainerEtcFiles:
         self._records = records
 
     def effective_resolv_conf(self, spec: NetworkSandboxSpec) -> ResolvConf:
-        """Return the DNS config. The container's options override the daemon's settings, which override the host's resolv.conf."""
+        """Return the DNS config for queries that can reach the host's loopback, as those of the embedded resolver can."""
+        return self._apply_overrides(files.read_host_resolv_conf(), spec)
+
+    def _apply_overrides(self, host: ResolvConf, spec: NetworkSandboxSpec) -> ResolvConf:
+        """The container's options override the daemon's settings, which override the host's resolv.conf."""
         dns = spec.dns or tuple(self._settings.dns)
-        return files.apply_dns_overrides(
-            files.read_host_resolv_conf(), dns=dns, search=spec.dns_search, options=spec.dns_options
-        )
+        return files.apply_dns_overrides(host, dns=dns, search=spec.dns_search, options=spec.dns_options)
 
     def write(
         self, spec: NetworkSandboxSpec, endpoints: Sequence[NetworkEndpoint], networks: Sequence[LiveNetwork], mode: str
@@ -36,11 +38,13 @@ class ContainerEtcFiles:
         files.write_etc_file(directory / "hosts", self._render_hosts(spec, endpoints, networks, mode))
 
     def _render_resolv_conf(self, spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
-        resolver = self.effective_resolv_conf(spec)
         if any(network.embedded_dns for network in networks):
-            resolver = files.with_embedded_dns(resolver)
-        elif mode != "host":
-            resolver = files.without_loopback_servers(resolver)
+            resolver = files.with_embedded_dns(self.effective_resolv_conf(spec))
+        elif mode == "host":
+            resolver = self.effective_resolv_conf(spec)
+        else:
+            host = files.bypass_stub_resolver(files.read_host_resolv_conf())
+            resolver = files.without_loopback_servers(self._apply_overrides(host, spec))
         return files.render_resolv_conf(resolver)
 
     def _render_hosts(

@@ -19,7 +19,9 @@ from common.specs.container_checks import check_single_line
 
 EMBEDDED_DNS_ADDRESS = "127.0.0.11"
 HOST_GATEWAY = "host-gateway"
-_RESOLV_CONF_PATHS = ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+HOST_RESOLV_CONF = "/etc/resolv.conf"
+SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
+_SYSTEMD_STUB_ADDRESS = "127.0.0.53"
 _DEFAULT_HOSTS = """127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
 fe00::\tip6-localnet
@@ -54,11 +56,15 @@ def parse_resolv_conf(text: str) -> ResolvConf:
 
 
 def read_host_resolv_conf() -> ResolvConf:
-    """Return the host's resolv.conf. If it lists only systemd-resolved's stub resolver, return the upstream config instead."""
-    stub = parse_resolv_conf(_read(_RESOLV_CONF_PATHS[0]))
-    if stub.servers == ("127.0.0.53",) and (upstream := parse_resolv_conf(_read(_RESOLV_CONF_PATHS[1]))).servers:
-        return upstream
-    return stub
+    return parse_resolv_conf(_read(HOST_RESOLV_CONF))
+
+
+def bypass_stub_resolver(host: ResolvConf) -> ResolvConf:
+    """Replace systemd-resolved's stub with its current upstream servers, which become stale when the host changes networks."""
+    if host.servers != (_SYSTEMD_STUB_ADDRESS,):
+        return host
+    upstream = parse_resolv_conf(_read(SYSTEMD_RESOLV_CONF))
+    return upstream if upstream.servers else host
 
 
 def is_loopback(server: str) -> bool:
