@@ -51,6 +51,7 @@ class NodeData(NamedTuple):
     warnings: list[str]
     unique_blobs: int | None
     syncing_targets: list[str]
+    moving_volumes: list[str]
 
 
 def plan_removals(
@@ -110,14 +111,22 @@ def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) 
         yield Finding("", "two managers remain, and both must be running: add or promote a third", WARNING)
 
 
-def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True) -> NodeData:
-    response = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)))
-    return NodeData(response["Warnings"], response.get("UniqueBlobs"), response.get("SyncingTargets", []))
+def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True, drain: Sequence[str] = ()) -> NodeData:
+    """Return the node's data as it will be once the nodes in `drain` are drained. Managers before 0.5.0 report it as it is."""
+    response = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)), drain=[*drain])
+    return NodeData(
+        response["Warnings"],
+        response.get("UniqueBlobs"),
+        response.get("SyncingTargets", []),
+        response.get("MovingVolumes", []),
+    )
 
 
-def check_node_data(manager: DaemonClient, removal: NodeRemoval, *, force: bool, images: bool) -> Iterator[Finding]:
+def check_node_data(
+    manager: DaemonClient, removal: NodeRemoval, *, force: bool, images: bool, drain: Sequence[str] = ()
+) -> Iterator[Finding]:
     """Report the data that only this node has. With `force`, the findings are warnings."""
-    for text in fetch_node_data(manager, removal.node.id, images=images).warnings:
+    for text in fetch_node_data(manager, removal.node.id, images=images, drain=drain).warnings:
         yield Finding(removal.name, text, WARNING if force else ERROR)
 
 
@@ -131,12 +140,17 @@ def drain_node(manager: DaemonClient, removal: NodeRemoval, report: Report) -> N
 
     def is_sending_volumes() -> bool:
         """The final sync of a move starts after the tasks have stopped."""
-        return any(
-            volume["Moving"] and volume["Home"] == removal.node.hostname for volume in manager.get(_VOLUMES_PATH)
-        )
+        volumes = manager.get(_VOLUMES_PATH)
+        return any(volume.get("Moving") for volume in volumes if volume["Home"] == removal.node.hostname)
+
+    def has_pending_moves() -> bool:
+        """The volume of a stopped service has no task, and its move may not have started yet."""
+        return bool(fetch_node_data(manager, node_id, images=False, drain=[node_id]).moving_volumes)
 
     def is_drained() -> bool:
-        return not fetch_node(manager, node_id).is_ready or not (has_tasks() or is_sending_volumes())
+        if not fetch_node(manager, node_id).is_ready:
+            return True
+        return not (has_tasks() or is_sending_volumes() or has_pending_moves())
 
     labels = {SSH_ADDRESS_LABEL: removal.name}
     commit_change(lambda: update_node(manager, node_id, labels=labels, Availability="drain"), report)

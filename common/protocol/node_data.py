@@ -19,8 +19,9 @@ class DataLossWarnings(Spec, frozen=True, kw_only=True, omit_defaults=False):
 
 class NodeDataReport(DataLossWarnings, frozen=True, kw_only=True, omit_defaults=False):
     """`unique_blobs` counts the registry blobs that no other ready node has. `syncing_targets` names the backup
-    targets whose other nodes are still receiving its backups.
+    targets whose other nodes are still receiving its backups. `moving_volumes` names those that the requested drain has yet to move.
     """
 
     unique_blobs: int = 0
     syncing_targets: list[str] = []
+    moving_volumes: list[str] = []

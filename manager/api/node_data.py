@@ -8,6 +8,7 @@ from common.api import http
 from common.model import Node
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH, DataLossWarnings, NodeDataReport
 from manager.api.base import Endpoints
+from manager.api.drain_preview import DrainPreview
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.state.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.lookup import require_object
@@ -19,13 +20,21 @@ class NodeRemovalWarningsApi(Endpoints):
         return [web.get(f"{NODE_DATA_PATH}/{{id}}", self.get_warnings)]
 
     async def get_warnings(self, request: web.Request) -> web.Response:
+        """Report the node's data, except for the volumes that draining the nodes in `drain` would move."""
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
-        warnings = describe_data_lost_with_node(view, node, images=http.query_bool(request, "images", default=True))
+        drained = [require_object(view, Node, id) for id in request.query.getall("drain", [])]
+        preview = DrainPreview(view, drained)
+        images = http.query_bool(request, "images", default=True)
+        warnings = describe_data_lost_with_node(preview.view, node, images=images)
+
         unique_blobs = sum(1 for _ in find_unique_content(view, node))
         targets = find_targets_lost_with_node(view, node)
         syncing = [target.spec.name for target in targets if can_copy_backups(view, target, node)]
-        return http.json_response(NodeDataReport(warnings=warnings, unique_blobs=unique_blobs, syncing_targets=syncing))
+        report = NodeDataReport(
+            warnings=warnings, unique_blobs=unique_blobs, syncing_targets=syncing, moving_volumes=preview.moved_volumes
+        )
+        return http.json_response(report)
 
 
 class LeaveWarningsApi(Endpoints):

@@ -95,6 +95,12 @@ def _services_to_evacuate(node: Node) -> set[str]:
     return {volume.service_id for volume in node.description.anonymous_volumes or ()}
 
 
+def plan_anonymous_volume_moves(view: StoreView, node: Node) -> list[VolumePlacement]:
+    """Return the placements that the loop has yet to create for the services of a drained node."""
+    services = (view.get(Service, id) for id in sorted(_services_to_evacuate(node)))
+    return [placement for service in services if service for placement in _start_moves(view, service)]
+
+
 def _start_moves(view: StoreView, service: Service) -> Iterator[VolumePlacement]:
     """Yield a placement for each volume of the service that must leave its node and has none."""
     for node in filter(_is_draining, view.find(Node, "anonymous_volume", service.spec.name)):

@@ -1,12 +1,9 @@
 """Replaces every server of a cluster with `cluster add` and `cluster remove`."""
 
-import json
 import shutil
-from functools import partial
 
 import pytest
 
-from examples.lab.host import Host
 from tests.harness.images import BUSYBOX
 from tests.harness.servers import bare_servers
 from tests.harness.wait import until
@@ -49,10 +46,6 @@ def test_data_backups_and_images_outlive_all_original_servers() -> None:
                 every=2,
             )
 
-        def has_no_primary(host: Host) -> bool:
-            (volume,) = json.loads(laptop.try_shoal("status", "--all", "--json").stdout)["Volumes"]
-            return volume["Node"] != host.name
-
         laptop.shoal("exec", "shop_db", "sh", "-c", "printf saved >/data/note")
         laptop.shoal("volume", "target", "add", "spare", "nodes:" + ",".join(host.name for host in old_hosts))
         laptop.shoal("volume", "backup", "shop_data", "--to", "spare")
@@ -60,8 +53,6 @@ def test_data_backups_and_images_outlive_all_original_servers() -> None:
         for old, new in zip(old_hosts, new_hosts, strict=True):
             laptop.shoal("cluster", "add", servers.address(new))
             laptop.shoal("exec", "shop_db", "sh", "-c", f"printf {old.name} >/data/note")
-            laptop.shoal("node", "update", "--availability", "drain", old.name)
-            until(partial(has_no_primary, old), "the volume has moved", every=2)
             laptop.shoal("cluster", "remove", servers.address(old))
             old.kill()
             wait_for_note(old.name)

@@ -147,8 +147,7 @@ def test_remove_protects_data_and_handles_a_dead_host() -> None:
         laptop.shoal("exec", "notes_db", "sh", "-c", "echo kept >/data/note")
         laptop.shoal("volume", "move", "notes_data", "worker2")
 
-        assert_refused(servers, "volume notes_data exists only on node worker2", "remove", hosts[1])
-        laptop.shoal("cluster", "remove", "--force", hosts[1])
+        laptop.shoal("cluster", "remove", hosts[1])
         until(
             lambda: laptop.try_shoal("exec", "notes_db", "cat", "/data/note").stdout == "kept\n", "the data has moved"
         )

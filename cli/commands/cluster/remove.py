@@ -50,7 +50,10 @@ from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.volume_pool import describe_unmounted_pool
 
-_FORCE_HINT = "Move the data first, for example with `shoal node update --availability drain NODE`, or pass --force to abandon it."
+_FORCE_HINT = (
+    "A drain moves only the volumes that a service uses, to an active node that has the space and can run that service. "
+    "Move the data first, or pass --force to abandon it."
+)
 
 
 @dataclass(frozen=True)
@@ -183,7 +186,7 @@ def _plan(
     has_receiver = any(node.is_ready and node.availability == "active" for node in remaining)
     for removal in removals:
         can_copy_images = has_receiver and removal.node.is_ready
-        findings += check_node_data(manager, removal, force=force, images=not can_copy_images)
+        findings += check_node_data(manager, removal, force=force, images=not can_copy_images, drain=sorted(removed))
     raise_errors(findings, f"{NOTHING_CHANGED} {_FORCE_HINT}")
     return _RemovalPlan(removals, manager, url, False, findings)
 

@@ -251,6 +251,12 @@ def test_remove_needs_force_for_unique_data_or_an_unreachable_host(
     assert (cluster("remove", "--force", NODE2)[0], world.roles()) == (0, {"node1": "manager"})
 
 
+def test_remove_ignores_a_volume_without_a_placement(world: FakeWorld, cluster: Cluster) -> None:
+    cluster("create", NODE1, NODE2)
+    world.volume_states = [{"Name": "spare", "Home": ""}]
+    assert (cluster("remove", NODE2)[0], world.roles()) == (0, {"node1": "manager"})
+
+
 def test_remove_waits_for_the_final_sync_of_a_volume(world: FakeWorld, cluster: Cluster) -> None:
     cluster("create", NODE1, NODE2)
     world.volume_states = [{"Home": "node2", "Moving": "node1"}] * 5
