@@ -148,6 +148,7 @@ SERVICE = {
     "inspect": CommandEntry(f"{_SVC}.inspect:inspect", "Show details of services"),
     "logs": CommandEntry(f"{_SVC}.logs:logs", "Show the logs of a service or task"),
     "ls": CommandEntry(f"{_SVC}.ls:ls", "List services"),
+    "maintenance": CommandEntry(f"{_SVC}.maintenance:maintenance", "Turn a service's maintenance page on or off"),
     "pins": CommandEntry(f"{_SVC}.pins:pins", "List the tasks that are pinned to a node, and why"),
     "ps": CommandEntry(f"{_SVC}.ps:ps", "List the tasks of services"),
     "repin": CommandEntry(f"{_SVC}.pins:repin", "Pin a service to another node, without copying its data"),

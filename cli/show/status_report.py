@@ -19,6 +19,7 @@ _MAX_NAME_WIDTH = 24
 _MIN_PROBLEM_HEIGHT = 10  # lines that problems can use even if services must be omitted
 _MAX_TEXT_LINES = 3  # for one problem, without its remedy
 _MAX_VOLUME_ROWS = 4
+_MAX_MAINTENANCE_LINES = 3
 _MAX_RESTART_CAUSE_LINES = 2
 _MAX_CROWDED_ROW_LINES = 2  # for one service, if not all addresses fit
 _UNLIMITED = 1 << 30
@@ -43,7 +44,7 @@ class StatusReport:
         self._color = color
 
     def lines(self) -> list[str]:
-        heading = self._heading()
+        heading = [*self._heading(), *self._maintenance_section()]
         volumes = self._volume_section()
         height = self._limit(HEIGHT) - len(heading) - len(volumes)
         left_by_services = height - len(self._service_section(_UNLIMITED)) - len(self._restart_section(0))
@@ -68,6 +69,8 @@ class StatusReport:
         status = self._status
         subject = f"Stack {status['Stack']}" if status["Stack"] else "Cluster"
         title = f"{subject}: {self._paint(_summarize_status(status), status['Level'])}"
+        if status["Stack"] and self._maintenance_section():
+            title += ", in maintenance"
         if cluster := status["Cluster"]:
             backup = _format_optional_age(cluster["LastBackupAt"])
             title += f" ({cluster['ReadyNodes']}/{cluster['Nodes']} nodes ready, last cluster backup: {backup})"
@@ -82,6 +85,16 @@ class StatusReport:
         lines = [f"Last deploy: {stack}revision {deploy['Revision']}{outcome}, {age}{author}"]
         lines += _describe_serving(deploy)
         return [title, *map(escape_control_chars, lines)]
+
+    def _maintenance_section(self) -> list[str]:
+        lines = []
+        for service in self._status["Services"]:  # 0.4.0 sends neither field
+            if service.get("Maintenance"):
+                lines.append(f"Maintenance: until `shoal service maintenance off {service['Name']}`")
+            addresses = service.get("MaintenanceRoutes", ())
+            lines += [f"Maintenance: {address} has the route option `maintenance`" for address in addresses]
+        rows = [[escape_control_chars(line)] for line in lines]
+        return _fit_rows(rows, self._limit(_MAX_MAINTENANCE_LINES), "sites in maintenance")
 
     def _service_section(self, height: int) -> list[str]:
         services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))

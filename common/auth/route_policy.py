@@ -193,6 +193,7 @@ POST   /shoal/v1/cluster/receivers/{name}/test                           manager
 POST   /shoal/v1/cluster/services/start              deploy              managers
 POST   /shoal/v1/cluster/services/stop               deploy              managers
 POST   /shoal/v1/cluster/services/{id}/approve       deploy              managers
+POST   /shoal/v1/cluster/services/{id}/maintenance   deploy              managers
 POST   /shoal/v1/cluster/services/{id}/run           deploy              managers
 POST   /shoal/v1/cluster/services/{id}/start         deploy              managers
 POST   /shoal/v1/cluster/services/{id}/stop          deploy              managers

@@ -46,6 +46,7 @@ FILE_GENERATIONS = "file generations"  # an older node would drop `Task.project_
 REPOSITORY_REPORTS = "repository reports"  # an older node does not report which backups it hosts
 PEER_LIVENESS = "peer liveness"  # an older node would drop `Peer.is_down`
 PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
+MAINTENANCE = "maintenance mode"  # an older leader would reopen the routes
 IMPORT_FENCES = "import fences"  # an older manager or node would let Compose start an imported project again
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`
@@ -66,6 +67,7 @@ SUPPORTED_FEATURES = [
     REPOSITORY_REPORTS,
     FILE_GENERATIONS,
     PLANNED_SHUTDOWNS,
+    MAINTENANCE,
     IMPORT_FENCES,
     PEER_LIVENESS,
     RETAINED_DATA,

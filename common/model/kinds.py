@@ -50,7 +50,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.Service: StoredKind(
         label="services",
         event_type="service",
-        audited=("spec",),
+        audited=("spec", "stopped", "maintenance"),
         pull_credentials=("credentials", "previous_credentials"),
     ),
     model.Task: StoredKind(label="tasks"),

@@ -566,6 +566,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `unblocked_generation`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
+    - `maintenance`: a user has closed all routes (manager/state/maintenance.py). A new spec keeps it.
     - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
     - `resumes_after_restore`: an in-place restore stopped the service, and starts it again. A user's stop clears it.
     - `canary_state`: the canary state, written only by manager/state/canary.py.
@@ -599,6 +600,7 @@ class Service(Object, frozen=True, kw_only=True):
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
     stop: StopProgress | None = None
+    maintenance: bool = False
     policy: ServicePolicy | None = None
     restored_ports: list[str] = []
     update_gap: UpdateGap | None = None

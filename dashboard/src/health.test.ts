@@ -14,6 +14,10 @@ test("only findings determine whether a service needs attention", () => {
   expect(serviceHealth(service("failed", 1), []).tone).toBe("busy");
 });
 
+test.each([{ maintenance: true }, { maintenance_routes: ["shop.example.com"] }])("%o is shown", (fields) => {
+  expect(serviceHealth(service("well", 1, fields), []).label).toBe("in maintenance");
+});
+
 test("stopped and scheduled services have their own labels", () => {
   expect(serviceHealth(service("well", 0, { stopped: true }), [])).toMatchObject({ tone: "off", label: "stopped" });
   expect(serviceHealth(service("changing", 1, { stopped: true }), []).label).toBe("stopping");

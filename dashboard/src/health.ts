@@ -75,6 +75,10 @@ export function serviceHealth(service: Service, findings: readonly Finding[]): S
   return { ...status, running: running + done, desired: wanted };
 }
 
+export function isInMaintenance(service: Service): boolean {
+  return !!(service.maintenance || service.maintenance_routes?.length);
+}
+
 function describeServiceState(service: Service): State {
   const { state, wanted, running, done } = service.health;
   const isSettled = state === "well";
@@ -82,6 +86,7 @@ function describeServiceState(service: Service): State {
   if (service.next && isSettled) return { tone: "good", label: running ? "running" : "scheduled" };
   if (!wanted) return { tone: "off", label: service.wanted === 0 ? "scaled to 0" : "no eligible node" };
   if (service.trial?.asked) return { tone: "busy", label: "awaiting approval" };
+  if (isSettled && isInMaintenance(service)) return { tone: "off", label: "in maintenance" };
   if (isSettled) return { tone: "good", label: done === wanted ? "complete" : "running" };
   return { tone: "busy", label: describeUnsettledService(service) };
 }

@@ -19,6 +19,7 @@ from manager.api.events import EventsApi
 from manager.api.job_runs import JobRunsApi
 from manager.api.locate import ContainerLocatorApi
 from manager.api.logs import LogsApi
+from manager.api.maintenance import MaintenanceApi
 from manager.api.networks import NetworksApi
 from manager.api.node_data import LeaveWarningsApi, NodeRemovalWarningsApi
 from manager.api.nodes import NodesApi
@@ -60,6 +61,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         ServicesApi,
         CanaryApprovalApi,
         ServiceStartStopApi,
+        MaintenanceApi,
         JobRunsApi,
         ServicePlanApi,
         TasksApi,

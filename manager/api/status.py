@@ -27,6 +27,7 @@ from manager.scheduling.scheduler.replicas import has_current_replica, replicati
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.serving import describe_serving
 from manager.state.lookup import node_name, stack_name_of
+from manager.state.maintenance import list_maintenance_routes
 from manager.state.progress import describe_revision
 from manager.state.request_failures import is_checking_requests
 from manager.state.volumes import find_volume_placement, last_backup_time, mounted_volume_names
@@ -131,6 +132,8 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, le
         "Level": level,
         "State": describe_service_state(service, verdict),
         "Reason": health.reason,
+        "Maintenance": service.maintenance,
+        "MaintenanceRoutes": list_maintenance_routes(service),
         "Ready": health.serving + health.done,
         "Desired": health.desired,
         "Restarts": verdict.restarts,

@@ -17,6 +17,7 @@ from manager.loops.restart_backoff import is_task_start_held
 from manager.state.canary import awaits_approval
 from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name, stack_name_of
+from manager.state.maintenance import list_maintenance_routes
 from manager.state.problems import find_port_problem
 from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.state.slots import desired_replicas, reported_task_status, service_mode_name
@@ -82,6 +83,8 @@ class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     port_problem: str = ""
     host_ports: list[str] = []  # the `ports` that are published only on the nodes of the tasks
     restarts: RecentRestarts | None = None
+    maintenance: bool = False
+    maintenance_routes: list[str] = []  # the addresses that the route option closes
 
 
 class TaskSummary(ObjectSummary, frozen=True, gc=False):
@@ -152,6 +155,8 @@ def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
         updated=_unix_seconds(service.updated_at),
         health=assess_health(view, service),
         stopped=service.stopped,
+        maintenance=service.maintenance,
+        maintenance_routes=list_maintenance_routes(service),
         autoscaling=_describe_autoscaling(service),
         version=service.spec_version.index,
         canary=CanarySummary(_unix_seconds(service.canary_state.since), awaits_approval(service))

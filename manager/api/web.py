@@ -57,6 +57,7 @@ class WebRoutesApi(Endpoints):
         certificates = route_problems.find_acme_certificates(view, route)
         certificate = None if custom.certificate else certificates.get(route.host)
         parsed = custom.certificate or web_details.parse_acme_certificate(certificate)
+        shown = replace(route, maintenance=route.maintenance or service.maintenance)
         return {
             "Address": route.host_path,
             "URL": _route_url(view, route),
@@ -64,7 +65,7 @@ class WebRoutesApi(Endpoints):
             "Service": service.spec.name,
             "ServiceID": service.id,
             "Port": route.port or exposed_port(view, service),
-            "Settings": web_details.route_settings_json(view, route),
+            "Settings": web_details.route_settings_json(view, shown),
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
             "Pending": bool(certificates) and not parsed and not (certificate and certificate.error),
             "Until": datetime.fromtimestamp(parsed.not_after, UTC) if parsed else None,

@@ -18,6 +18,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
 from manager.state.backends.hold import are_ports_held, awaits_backend, frontend_ids, is_backend, is_backend_held
+from manager.state.maintenance import apply_maintenance
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import is_job, is_on_lost_node
@@ -57,7 +58,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         aliases=_aliases(view, service, network_id),
         ports=ports,
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
-        web=web,
+        web=[apply_maintenance(service, route) for route in web],
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
         awaits_replacement=holds_routes or holds_vip,
         holds_ports=bool(ports) and are_ports_held(view, service),

@@ -22,6 +22,7 @@ from manager.stacks.bind_mounts import keep_services_with_bind_mounts
 from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
+from manager.stacks.maintenance import carry_over_maintenance
 from manager.stacks.moved_tags import apply_moved_tag_policy
 from manager.stacks.networks import plan_network
 from manager.stacks.object_plan import ObjectDeployPlan
@@ -95,6 +96,7 @@ def plan_deploy(
         raise DeployRejected(planner.errors)
     if restored:
         planner.changes = release_restored_services(planner.planned_view, planner.changes)
+    planner.changes, maintenance_notes = carry_over_maintenance(view, planner.planned_view, name, planner.changes)
 
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     before = advance_stack(view, convert_legacy_stack(view, stack))
@@ -112,6 +114,7 @@ def plan_deploy(
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
+    notes += maintenance_notes
     notes += update_config_warnings(prepared)
     if revised != stack:
         planner.changes.append(PutObject(revised))

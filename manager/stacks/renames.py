@@ -37,18 +37,18 @@ def with_rename_fallbacks(
 ) -> list[Change]:
     """Return a deploy's `changes`, with a fallback for each renamed service. `planned` is the state after the deploy."""
     renamed: dict[str, Change] = {}
-    for removed, created in _find_renames(_stack_services(view, stack), _stack_services(planned, stack)):
+    for removed, created in find_renames(stack_services_by_id(view, stack), stack_services_by_id(planned, stack)):
         if _can_roll_back(planned, created) and not _has_data_under_its_name(view, removed):
             renamed[created.id] = PutObject(_inherit_fallback(view, removed, created, vault))
     return [renamed.get(change.object.id, change) for change in changes]
 
 
-def _stack_services(view: StoreView, stack: str) -> dict[str, Service]:
+def stack_services_by_id(view: StoreView, stack: str) -> dict[str, Service]:
     services = (service for service in view.find(Service, "stack", stack) if not service.pending_delete)
     return {service.id: service for service in services if ONE_OFF_LABEL not in service.spec.labels}
 
 
-def _find_renames(before: dict[str, Service], after: dict[str, Service]) -> list[tuple[Service, Service]]:
+def find_renames(before: dict[str, Service], after: dict[str, Service]) -> list[tuple[Service, Service]]:
     """Pair each removed service with the new service that alone takes over something that only the removed one used.
 
     Services that are split or merged have no single predecessor or successor, so they are not paired.

@@ -21,8 +21,8 @@ _TIME_FORMAT = "%Y-%m-%d %H:%M:%S UTC"
 
 
 def judged_routes(service: Service) -> list[str]:
-    """Return the routes whose requests should succeed. A stopped or sleeping service has none."""
-    if service.stopped or desired_replicas(service.spec.mode) == 0:
+    """Return the routes whose requests should succeed. A service that is stopped, asleep or in maintenance has none."""
+    if service.stopped or service.maintenance or desired_replicas(service.spec.mode) == 0:
         return []
     return [route.host_path for route in explicit_web_routes(service.spec) if not route.maintenance]
 

@@ -12,6 +12,7 @@ from common.model import (
     ClusterCredentials,
     Node,
     Receiver,
+    Service,
     SlotPin,
     Stack,
     StackVariables,
@@ -22,6 +23,7 @@ from common.model import (
 from common.model.feature_gates import (
     BASELINE_FEATURES,
     ENV_FILES,
+    MAINTENANCE,
     OPERATIONS,
     STACK_BUILDS,
     STACK_VARIABLES,
@@ -99,6 +101,8 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     parts = []
     if OPERATIONS not in features and (names := [restore.volume for restore in active_restores(view)]):
         parts.append(f"in-place restores ({summarize_names(names)})")
+    if MAINTENANCE not in features and (names := [each.spec.name for each in view.all(Service) if each.maintenance]):
+        parts.append(f"services in maintenance ({summarize_names(names)})")
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_env_files(view, features)
     return " and ".join(parts)

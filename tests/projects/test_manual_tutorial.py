@@ -125,7 +125,7 @@ def follow_daily_tasks(reader: Reader, gallery: Gallery) -> None:
     assert "photos" in reader.run("ls media-copy")
     gallery.assert_intact()
 
-    assert "maintenance (503)" in reader.run_through("maintenance=true")
+    assert "maintenance (503)" in reader.run_through("maintenance on")
     reader.finish()
     gallery.assert_intact()
 

@@ -21,6 +21,7 @@ import { JobRuns } from "./runs";
 import { ServiceSettings } from "./settings";
 import { stripDigest } from "./fields";
 import { ServiceEndpoints } from "./endpoints";
+import { MaintenanceButton } from "./maintenance";
 import { StopStartButtons } from "./stop-start";
 import { Timeline } from "./timeline";
 
@@ -64,6 +65,7 @@ function Actions({ service, running }: { service: Service; running: number }) {
       <button onClick={() => setOpen("update")}>Update</button>
       <button onClick={() => setOpen("back")}>Roll back</button>
       <button onClick={() => void restart(service)}>Restart</button>
+      <MaintenanceButton service={service} />
       <StopStartButtons name={service.name} services={[service]} />
       <button class="destructive" onClick={() => void remove(service)}>
         Remove
@@ -123,6 +125,8 @@ export function ServiceDetail({ service }: { service: Service }) {
           ["Image", <span class="mono">{stripDigest(service.image)}</span>],
           ["Stack", service.stack && <a href={pageUrl("stacks", service.stack)}>{service.stack}</a>],
           ["Endpoints", !!(service.urls?.length || service.ports.length) && <ServiceEndpoints services={[service]} />],
+          ["Maintenance", service.maintenance && "on for all domains"],
+          ["Closed by route option", service.maintenance_routes?.join(", ")],
           ["Mode", service.mode],
           ["Autoscaling", service.follows],
           ["Next run", !!service.next && !service.stopped && <AbsoluteTime time={service.next} />],

@@ -1,5 +1,6 @@
 import { findingTone } from "../findings/finding";
 import { findings } from "../findings/store";
+import { isInMaintenance } from "../health";
 import { healthByService, services, stacks } from "../live";
 import { pageUrl } from "../router";
 import { ServiceEndpoints } from "../services/endpoints";
@@ -25,6 +26,8 @@ export function summarizeStack(stack: Stack, members: readonly Service[]): Stack
   const finding = findings.value?.find(({ Stack, InProgress }) => Stack === stack.name && !InProgress);
   if (finding && TONE_RANK[findingTone(finding)] < TONE_RANK[tone])
     return { ...stack, members, tone: findingTone(finding), label: "needs attention" };
+  if (!count("bad", "warn") && members.some(isInMaintenance))
+    return { ...stack, members, tone: "off", label: "in maintenance" };
   const [affected, state] = count("bad", "warn")
     ? [count("bad", "warn"), "unhealthy"]
     : [count(tone), tone === "busy" ? "changing" : tone === "good" ? "healthy" : "stopped"];

@@ -64,6 +64,14 @@ def test_restarts_are_mentioned_within_one_screen(count: int) -> None:
     assert "\033" not in complete
 
 
+def test_report_shows_both_kinds_of_maintenance() -> None:
+    web = service("shop_web") | {"Maintenance": True, "MaintenanceRoutes": ["shop.example.com/admin"]}
+    title, _, state, option, *_ = StatusReport(report(Services=[web]), {}).lines()
+    assert title == "Stack shop: working, in maintenance"
+    assert "`shoal service maintenance off shop_web`" in state
+    assert "shop.example.com/admin has the route option" in option
+
+
 def test_report_shows_addresses_lag_and_backup() -> None:
     status = report(Volumes=[volume("shop_data") | {"Node": "db1"}])
     title, deploy, *rest = StatusReport(status, {"shop_web": ["https://shop.example.com", "db1:22"]}).lines()

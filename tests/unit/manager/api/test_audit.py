@@ -49,6 +49,14 @@ async def create_and_update_service(manager: Api) -> str:
     return id
 
 
+@pytest.mark.parametrize(("action", "field"), [("maintenance", "Maintenance"), ("stop", "Stopped")])
+async def test_state_outside_the_spec_is_audited(manager: Api, action: str, field: str) -> None:
+    await manager.post("/services/create", SERVICE | {"Labels": {"shoal.web": "shop.internal:80"}})
+    await manager.call("POST", f"/shoal/v1/cluster/services/web/{action}", headers=headers_for_user("anna"))
+    (record,) = await read_audit_log(manager)
+    assert [each["Fields"] for each in record["Objects"]] == [[field]]
+
+
 async def test_record_has_user_address_and_changed_fields(manager: Api) -> None:
     id = await create_and_update_service(manager)
     await manager.call("DELETE", f"/services/{id}", headers=headers_for_user("anna"))

@@ -215,7 +215,8 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
             body, params = await request_for(cluster, path, object)
             name = object.spec.name if isinstance(object, Stack) else object.id
             status, reply = await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)
-            is_conflict = any(text in reply for text in ("is in use by", "awaiting approval", "is not a job"))
+            conflicts = ("is in use by", "awaiting approval", "is not a job", "declares no route")
+            is_conflict = any(text in reply for text in conflicts)
             is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route
             is_not_followed = "stack shop has no build" in reply or "stack shop does not follow" in reply
             assert status < 300 or is_conflict or is_removed or is_not_followed, (method, path, reply)

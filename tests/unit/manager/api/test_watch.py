@@ -77,6 +77,8 @@ async def test_first_line_is_a_full_snapshot(manager: Api) -> None:
         "urls": [],
         "update": None,
         "stopped": False,
+        "maintenance": False,
+        "maintenance_routes": [],
         "follows": "",
         "version": 1,
         "trial": None,
