@@ -55,20 +55,23 @@ class StoredVariables(NamedTuple):
     - `values`: the stored values by key.
     - `inherited`: by service, the project variables that 0.3.0 supplied for a missing env file. It is None while a manager runs 0.3.0.
     - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
+    - `deployed`: by object, where its deployed settings came from (manager/stacks/deployed_sources.py).
     """
 
     values: Mapping[str, str] = {}
     inherited: Mapping[str, Collection[str]] | None = {}
     local_digests: Mapping[str, Collection[str]] = {}
+    deployed: Mapping[str, Mapping[str, Any]] = {}
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> StoredVariables:
         if not isinstance(body.get("Values"), dict):  # 0.3.0 returns only the values
             return cls(body, inherited=None)
-        return cls(body["Values"], body["Inherited"], body["LocalDigests"])
+        return cls(body["Values"], body["Inherited"], body["LocalDigests"], body.get("Deployed", {}))
 
     def to_json(self) -> dict[str, Any]:
-        return {"Values": self.values, "Inherited": self.inherited, "LocalDigests": self.local_digests}
+        body = {"Values": self.values, "Inherited": self.inherited, "LocalDigests": self.local_digests}
+        return {**body, "Deployed": self.deployed} if self.deployed else body
 
     def inherited_by(self, service: str) -> Collection[str]:
         return self.values if self.inherited is None else self.inherited.get(service, ())

@@ -9,6 +9,7 @@ from common.compose.variables import StoredVariables, digest_value, project_vari
 from common.model import Revision
 from common.model.feature_gates import ENV_FILES
 from common.model.stack import VariableTemplate
+from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.variables import read_stored_variables
 from manager.state.vault import Vault
@@ -22,6 +23,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         templates = unseal_templates(stack, stack.current_revision, vault)
         inherited = _find_inherited_names(stack.current_revision, templates, project_variables(stored.values))
         stored = StoredVariables(stored.values, inherited, _digest_local_values(name, templates.values()))
+        stored = stored._replace(deployed={key: describe_sources(template) for key, template in templates.items()})
     return stored._replace(inherited=None) if find_outdated_manager(view, ENV_FILES) else stored
 
 

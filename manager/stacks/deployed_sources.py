@@ -1,0 +1,24 @@
+"""Describes where the settings of a deployed object came from, for the checks before the next deploy (cli/stack/guard)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from common.compose.variables import LOCAL_ONLY_VARIABLES, variable_key
+from common.model.stack import VariableTemplate
+
+
+def describe_sources(template: VariableTemplate) -> dict[str, Any]:
+    """Return the object's entry in `StoredVariables.deployed`.
+
+    - `Sources`: the files that the client recorded.
+    - `Stored`: the variables that have their stored value, which `env apply` or a rollback may have supplied since.
+    - `Unstorable`: by env file, the variables that a service got from it and that an import skips.
+    """
+    stored = [name for name, value in template.stored.items() if template.values.get(name) == value]
+    unstorable = {}
+    for file in template.files:
+        stored += [variable_key(file.name, name) for name in file.stored]
+        local = file.local or {}
+        unstorable[file.name] = {name: local[name] for name in LOCAL_ONLY_VARIABLES if name in local}
+    return {"Sources": [], "Stored": stored, "Unstorable": unstorable}
