@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from common.auth import caller
 from manager.state import audit
+from manager.state.commit_inputs import record_unapproved_changes
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, StoreView
 from manager.store.retry import commit_with_retry
@@ -64,7 +65,7 @@ class Context:
             authorize_changes(view, changes, caller.current_caller())
             check_operations_undisturbed(view, changes)
             results[:] = [result]
-            return changes
+            return record_unapproved_changes(view, changes, caller.current_caller())
 
         record = partial(audit.encode_audit_record, node_id=self.node_id)
         await commit_with_retry(self.store, build_and_authorize, leading=leading, in_thread=in_thread, record=record)

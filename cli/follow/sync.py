@@ -32,9 +32,9 @@ def describe_build_outcome(build: Build) -> str:
     return "deployed" if outcome == "succeeded" else outcome
 
 
-def request_poll(client: DaemonClient, stack: str, *, force: bool) -> Build | None:
+def request_poll(client: DaemonClient, stack: str, *, force: bool, approve: bool = False) -> Build | None:
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
-    request = client.post(_stack_path(stack, "sync"), force=force)["Request"]
+    request = client.post(_stack_path(stack, "sync"), force=force, approve=approve)["Request"]
     while (state := _fetch_state(client, stack))["SyncsServed"] < request:
         client.clock.sleep(_POLL_INTERVAL)
     if state["PollError"]:

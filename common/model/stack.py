@@ -279,6 +279,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `files`: the generation of each project volume, by name (manager/state/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     - `project_ids`: the `Deployment.project_id` of each of those directories.
+    - `unapproved_user`: see manager/state/commit_inputs.py.
     """
 
     spec: StackSpec
@@ -295,6 +296,7 @@ class Stack(Object, frozen=True, kw_only=True):
     directories: dict[str, str] = {}
     project_ids: dict[str, str] = {}
     files: dict[str, FilesGeneration] = {}
+    unapproved_user: str = ""
 
     @property
     def current_revision(self) -> Revision:

@@ -29,6 +29,7 @@ class StackVariables(Object, frozen=True, kw_only=True):
 
     spec: StackSpec
     variables: list[StoredVariable] = []
+    unapproved_user: str | None = None  # see manager/state/commit_inputs.py
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):

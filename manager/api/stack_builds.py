@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.auth import caller
-from common.errors import NotFound
+from common.errors import Forbidden, NotFound
 from common.model import Stack
 from common.model.feature_gates import STACK_BUILDS
 from common.model.stack import StackBuild
@@ -21,6 +21,7 @@ from manager.stacks.build_log import BuildLog
 from manager.stacks.deploy_history import deploy_of_build
 from manager.stacks.gitops import has_corrected_inputs, require_followed_stack
 from manager.stacks.revisions import find_stack
+from manager.state.commit_inputs import approve_variables
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
 from manager.validation.version_skew import check_managers_support
@@ -37,11 +38,15 @@ class StackBuildsApi(Endpoints):
     async def request_sync(self, request: web.Request) -> web.Response:
         """Have the leader poll now. It has done so when the list's `SyncsServed` reaches the returned `Request`.
 
-        With `force` or corrected inputs, a commit that is already deployed is deployed again.
+        With `force` or corrected inputs, a commit that is already deployed is deployed again. With `approve`, an admin accepts
+        the changes that deploy users have made so far.
         """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
         force = http.query_bool(request, "force")
+        approve = http.query_bool(request, "approve")
+        if approve and caller.current_caller().role != caller.ADMIN:
+            raise Forbidden(f"only an admin can approve the changes to stack {name}", ("stack", name))
 
         def build(view: StoreView) -> tuple[Sequence[Change], int]:
             check_managers_support(view, STACK_BUILDS, "`stack sync`")
@@ -49,7 +54,11 @@ class StackBuildsApi(Endpoints):
             if force or has_corrected_inputs(view, stack):
                 stack = replace(stack, commit="")
             stack = replace(stack, sync_requests=stack.sync_requests + 1)
-            return [PutObject(stack)], stack.sync_requests
+            variables: list[Change] = []
+            if approve:
+                stack = replace(stack, unapproved_user="")
+                variables = approve_variables(view, stack)
+            return [PutObject(stack), *variables], stack.sync_requests
 
         return http.json_response({"Request": await self._context.transact(build)})
 

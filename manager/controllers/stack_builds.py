@@ -21,7 +21,7 @@ from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
 from manager.controllers.runner import Controller
 from manager.stacks.build_log import BuildLog
 from manager.stacks.builds import find_attempt, finish_attempt, seconds_until_attempt, start_attempt, with_build
-from manager.stacks.gitops import create_deploy_request, read_variables_version
+from manager.stacks.gitops import create_deploy_request, describe_unapproved_changes, read_variables_version
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.retry import update_object
@@ -108,8 +108,11 @@ class _Attempt:
         await self._save(self._with_result)
 
     async def _request(self, deploy: DeployCommit) -> None:
+        view = self._store.view()
+        if note := describe_unapproved_changes(view, self._stack):
+            self._log.append(f"{note}\n")
         try:
-            request = create_deploy_request(self._store.view(), self._stack, self._build.attempt, self._vault)
+            request = create_deploy_request(view, self._stack, self._build.attempt, self._vault)
             await deploy(request, self._receive)
         except ShoalError as error:
             self._receive(BuildEvent(error=error.message))

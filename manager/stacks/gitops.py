@@ -7,13 +7,23 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from common.auth.caller import DEPLOY, Caller
+from common.auth.caller import DEPLOY, Caller, current_caller
 from common.compose.images import KEEP_OFFICIAL
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
 from common.masking import mask_credentials
-from common.model import SECOND, ClusterCredentials, GitOpsSource, Secret, Stack, StackSpec, StackVariables, User
+from common.model import (
+    SECOND,
+    ClusterCredentials,
+    GitOpsSource,
+    Secret,
+    Service,
+    Stack,
+    StackSpec,
+    StackVariables,
+    User,
+)
 from common.model.feature_gates import STACK_BUILDS
 from common.model.stack import BUILDING, DEPLOYED, FAILED
 from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
@@ -24,8 +34,10 @@ from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state import pull_credentials
+from manager.state.commit_inputs import find_unapproved_user
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.validation.confinement import confine_deploy_user_spec
 from manager.validation.version_skew import check_managers_support
 
 _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
@@ -55,6 +67,7 @@ def enable_gitops_sync(
     """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound.
 
     A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
+    It also keeps the SSH host keys, each of which is recorded with its host.
     """
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     previous = stack.follow or GitOpsSource()
@@ -63,7 +76,8 @@ def enable_gitops_sync(
         git_repository_secret(view, source)
     if source.user or source.timeout != GitOpsSource().timeout:
         check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
-    find_build_caller(view, name, source)
+    if source.user:
+        _require_deploy_user(view, name, source)
 
     stack = cancel_build(stack, "the repository settings changed", view.now)
     stack = replace(stack, sync_requests=stack.sync_requests + 1)
@@ -72,7 +86,7 @@ def enable_gitops_sync(
         sealed = stack.credentials
     is_only_timing = source != previous and replace(source, every=previous.every, timeout=previous.timeout) == previous
     commit = stack.commit if is_only_timing and not credentials else ""  # deploying it again would undo a rollback
-    return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", known_hosts="", credentials=sealed))]
+    return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
 
 
 def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
@@ -99,10 +113,36 @@ def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
     return secret
 
 
-def find_build_caller(view: StoreView, stack: str, source: GitOpsSource) -> Caller:
+def find_build_caller(view: StoreView, stack: Stack) -> Caller:
     """Return the identity with which the repository's commits are built and deployed. Raises NotFound, InvalidArgument."""
-    if not source.user:
-        return Caller(mask_credentials(source.url))
+    assert stack.follow is not None
+    if stack.follow.user:
+        return _require_deploy_user(view, stack.spec.name, stack.follow)
+    if user := find_unapproved_user(view, stack):
+        _check_aliases_kept(view, stack)
+        return Caller(user, DEPLOY, (stack.spec.name,))
+    return Caller(mask_credentials(stack.follow.url))
+
+
+def describe_unapproved_changes(view: StoreView, stack: Stack) -> str:
+    """Explain why the commits of a follow without --user are restricted. Return "" if they are not."""
+    user = find_unapproved_user(view, stack)
+    if not user or stack.follow is None or stack.follow.user:
+        return ""
+    return (
+        f"Commits have the deploy role, because user {user} changed the stack's variables, files or images. "
+        f"To restore the admin role, an admin reviews them and runs `shoal stack sync --approve {stack.spec.name}`."
+    )
+
+
+def _check_aliases_kept(view: StoreView, stack: Stack) -> None:
+    """Raise Conflict if the deploy role would remove a name at which other stacks may reach a service."""
+    for service in view.find(Service, "stack", stack.spec.name):
+        if confine_deploy_user_spec(view, service.spec).task_template != service.spec.task_template:
+            raise Conflict(f"service {service.spec.name} needs the admin role for its alias on a shared network")
+
+
+def _require_deploy_user(view: StoreView, stack: str, source: GitOpsSource) -> Caller:
     user = next((user.spec for user in view.find(User, "name", source.user)), None)
     if user is None:
         command = f"shoal user create --role deploy --stack {stack} --token {source.user}"
@@ -161,7 +201,7 @@ def create_deploy_request(view: StoreView, stack: Stack, attempt: str, vault: Va
     return DeployCommitRequest(
         repository=repository,
         attempt=attempt,
-        caller=find_build_caller(view, stack.spec.name, repository.follow),
+        caller=find_build_caller(view, stack),
         credentials=pull_credentials.unseal_stack_credentials(vault, stack),
     )
 
@@ -178,7 +218,9 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
         raise Conflict(f"this build of stack {prepared.name} was canceled or restarted, so it cannot deploy")
     if build.variables_version != read_variables_version(view, stack):
         raise Conflict("the stack's stored variables changed during the build, which therefore starts again")
-    find_build_caller(view, prepared.name, stack.follow)  # the user may have lost access during the build
+    expected = find_build_caller(view, stack)  # the user may have lost access during the build
+    if expected.role == DEPLOY and current_caller().role != DEPLOY:
+        raise Conflict(f"user {expected.name} changed the stack during the build, which therefore starts again")
 
     source = deployment.source or build.source
     deployment = replace(deployment, author=stack.follow.url, source=source, moved_tags=KEEP_OFFICIAL)

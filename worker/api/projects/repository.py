@@ -117,7 +117,8 @@ def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Map
         if "Host key verification failed" not in error.message:
             raise
         raise InvalidArgument(
-            f"the SSH host key of {source.url} has changed: if this is expected, run `shoal stack follow` again"
+            f"the SSH host key of {source.url} has changed: "
+            "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again"
         ) from None
     finally:
         os.close(fd)

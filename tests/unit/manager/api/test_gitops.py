@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, VIEW, Caller
 from common.errors import Unavailable
-from common.model import Service, Stack, User, UserSpec
+from common.model import Service, Stack, StackVariables, User, UserSpec
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest, PollRepositoryRequest, PollRepositoryResponse
 from manager.context import Context
 from manager.controllers.gitops import GitOpsController
@@ -366,3 +366,97 @@ async def test_request_of_an_older_client_keeps_the_branch_and_the_user(manager:
     await manager.call("POST", f"{PATH}/follow", {"URL": URL, "Branch": "", "Every": 10**9})
     follow = (await manager.get(PATH))["Follow"]
     assert (follow["Branch"], follow["User"], follow["Every"]) == ("production", "ci", 10**9)
+
+
+async def test_repeated_follow_keeps_the_host_key(manager: Api, leader: GitOpsHarness) -> None:
+    await enable_sync(manager)
+    await leader.poll()
+    await enable_sync(manager, Branch="main")
+    assert leader.stack.known_hosts == "key of the host"
+    await manager.call("DELETE", f"{PATH}/follow")
+    assert leader.stack.known_hosts == ""
+
+
+ALICE = Caller("alice", DEPLOY, ("shop",), "192.0.2.1")
+PROJECT = {"services": {"web": {"image": "web:1"}}}
+USER_CHANGES = {
+    "set": ("/variables", {"Set": {"DATA": "/etc"}}),
+    "import": ("/variables", {"Set": {"DATA": "/etc"}, "File": ".env"}),
+    "unset": ("/variables", {"Unset": ["DATA"]}),
+    "files": ("", {"Project": PROJECT, "Origin": {"Files": ["compose.yaml", "compose.override.yaml"]}}),
+    "image": ("", {"Project": PROJECT, "Images": {"web": {"Digest": f"sha256:{'1' * 64}"}}}),
+}
+
+
+async def post_as_alice(manager: Api, path: str, body: object = None) -> None:
+    status, response = await manager.call("POST", PATH + path, body, forwarded_headers(ALICE))
+    assert status < 300, response
+
+
+@pytest.mark.parametrize("change", USER_CHANGES)
+async def test_deploy_users_change_restricts_commits_until_an_admin_approves(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository, change: str
+) -> None:
+    await manager.call("POST", f"{PATH}/variables", {"Set": {"DATA": "/srv"}})
+    await enable_sync(manager)
+    await leader.poll()
+    await post_as_alice(manager, *USER_CHANGES[change])
+
+    repository.commit = "2" * 40
+    repository.web = {"image": "web:2"}
+    await leader.poll(60)
+    assert leader.image == "web:2"
+
+    repository.commit = "3" * 40
+    repository.web = {"image": "web:3", "privileged": True}
+    await manager.call("POST", f"{PATH}/variables", {"Set": {"OTHER": "1"}})
+    await enable_sync(manager)
+    await leader.poll(60)
+    assert leader.image == "web:2"
+    assert "shoal stack sync --approve shop" in (await manager.get(f"{PATH}/builds/3"))["Log"]
+
+    assert (await manager.call("POST", f"{PATH}/sync?approve=1", None, forwarded_headers(ALICE)))[0] == 403
+    await manager.call("POST", f"{PATH}/sync?approve=1")
+    await leader.poll(60)
+    assert leader.image == "web:3"
+
+
+@pytest.mark.parametrize("is_from_older_release", [False, True])
+async def test_variables_from_before_the_follow_restrict_commits(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository, is_from_older_release: bool
+) -> None:
+    await post_as_alice(manager, *USER_CHANGES["set"])
+    if is_from_older_release:
+        (record,) = manager.store.view().all(StackVariables)
+        user = User(id="alice", spec=UserSpec(name="alice", role=DEPLOY, stacks=["shop"]))
+        await manager.store.commit([PutObject(replace(record, unapproved_user=None)), PutObject(user)])
+    await enable_sync(manager)
+    await leader.poll()
+    assert repository.builds[-1].caller == Caller("alice", DEPLOY, ("shop",))
+
+
+async def test_deploy_users_rollback_and_sync_keep_the_admin_role(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    await leader.poll()
+    repository.commit = "2" * 40
+    repository.web = {"image": "web:2"}
+    await leader.poll(60)
+    await post_as_alice(manager, "/rollback?to=1")
+    await post_as_alice(manager, "/sync?force=1")
+    await leader.poll(60)
+    assert [build.caller for build in repository.builds] == [Caller(URL)] * 3
+
+
+async def test_admin_build_cannot_deploy_after_a_deploy_users_change(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.responsive.clear()
+    poll = asyncio.create_task(leader.poll())
+    await eventually(lambda: bool(repository.builds))
+    await post_as_alice(manager, *USER_CHANGES["files"])
+    repository.responsive.set()
+    await poll
+    assert "user alice changed the stack" in leader.stack.latest_build.error
