@@ -244,6 +244,8 @@ class StackUser:
         candidates = [number for number in self.checks.verified if contents.get(number) not in (None, current)]
         migrations = self._migration_tasks()
         was_updated_directly = DIRECT_UPDATE in json.dumps([each["Spec"] for each in self.deployed().values()])
+        undoes_apply = bool(contents and self.checks.revisions()[-1].get("Variables"))
+        replicas = self._web_replicas()
         result = self._interruptible("rollback")
         if not contents:
             return
@@ -270,7 +272,13 @@ class StackUser:
             require(self._migration_tasks() <= migrations, "rollback-runs-no-migration", result.output)
         if number in self.checks.verified:
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
+            if undoes_apply and self._web_replicas() == replicas != self.checks.verified[number].replicas:
+                return  # like `env apply`, its undo keeps a scaled count
             self.check_deployed(self.checks.verified[number], "rollback-is-exact")
+
+    def _web_replicas(self) -> str:
+        web = self.deployed().get("web")
+        return str(web["Spec"]["Mode"]["Replicated"]["Replicas"]) if web else ""
 
     def _has_whole_site(self, revision: dict) -> bool:
         """Return whether the revision has the site, its database and a route, which may belong to the proxy."""
