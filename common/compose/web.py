@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from common.compose.errors import ComposeError
@@ -65,6 +65,15 @@ def translate_web_routes(value: Any, names: StackContext, where: str) -> list[di
     if isinstance(value, list):
         return parse_each(value, where, lambda item, at: _translate_route(item, names, at))
     return [] if value is None else [_translate_route(value, names, where)]
+
+
+def find_route_references(value: Any, section: str) -> Iterator[str]:
+    """Yield the keys in the project's `section` that one route or a list of them refers to."""
+    routes = value if isinstance(value, list) else [value]
+    settings = (setting for route in routes if isinstance(route, dict) for setting in route.items())
+    for key, reference in settings:
+        if _REFERENCE_SECTIONS.get(ROUTE_KEYS.current_name(key)) == section:
+            yield from map(str, reference.values() if isinstance(reference, dict) else [reference])
 
 
 def apply_default_route_port(spec: dict[str, Any], exposed: set[str]) -> None:

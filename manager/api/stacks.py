@@ -210,7 +210,11 @@ class StacksApi(Endpoints):
             revision = get_stack_revision(stack, number)
             variables = RollbackVariables(view, stack, revision, self._context.vault, author)
             prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
-            planned = plan_deploy(view, prepared, self._context.vault, note=f"rollback to {number}", restored=revision)
+            live_specs = variables.find_live_specs() if to is None else {}
+            note = f"rollback to {number}"
+            planned = plan_deploy(
+                view, prepared, self._context.vault, note=note, restored=revision, live_specs=live_specs
+            )
             for change in planned.changes:
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)

@@ -1,4 +1,4 @@
-"""Applies stored variables to what a stack runs, as a partial deploy with the same images and files."""
+"""Applies stored variables to a stack's live services, and records them in a revision with the same images and files."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from common.compose.spelling import with_current_key_names
 from common.compose.variables import plain_key
 from common.composefile.budget import ComposeExpansionBudget
 from common.errors import Conflict
-from common.model import Deployment, Service, Stack
+from common.model import Deployment, Service, ServiceSpec, Stack
 from common.model.stack import ROLLED_BACK
+from manager.stacks.live_specs import patch_live_specs
 from manager.stacks.no_start import without_starting_services
-from manager.stacks.partial_deploy import find_services_using, merge_with_running_services
+from manager.stacks.partial_deploy import find_running_deployments, find_services_using, merge_deployments
 from manager.stacks.plan import DeployPlan
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
@@ -39,9 +40,10 @@ from manager.store.base import Change, PutObject, StoreView
 
 
 class _Reevaluated(NamedTuple):
-    """Holds a deployment that selects the affected services, and the names of the variables that affect them."""
+    """Holds a deployment with the stored values, the services that they affect, and the names of the variables that do."""
 
     deployment: Deployment
+    services: list[str]
     names: list[str]
 
 
@@ -63,13 +65,13 @@ def find_unapplied_variables(view: StoreView, name: str, vault: Vault) -> set[st
     if stack is None or not stack.revisions:
         return set()
     try:
-        running = _running_deployment(view, stack, vault, "")
+        running = _require_running_deployments(view, stack, vault)
     except CheckoutRequired:
         return set()
 
     stored = read_stored_variables(view, name, vault)
     differing: set[str] = set()
-    for template in running.templates.values():
+    for template in (each for deployment in running for each in deployment.templates.values()):
         differing |= find_differences(
             find_used_values(template), find_used_values(with_stored_values(template, stored))
         )
@@ -85,7 +87,16 @@ def plan_apply_variables(
     if stack is None or not stack.revisions:
         raise CheckoutRequired(f"stack {name} has no revision to apply variables to")
 
-    deployment, names = _reevaluate(_running_deployment(view, stack, vault, author), values)
+    deployment = Deployment(project={"services": {}}, author=author, keep_networks=True, origin=stack.origin)
+    live_specs: dict[str, ServiceSpec] = {}
+    names: list[str] = []
+    for running in _require_running_deployments(view, stack, vault):
+        changed = _reevaluate(running, values)
+        deployment = merge_deployments(deployment, [changed.deployment])
+        deployment = replace(deployment, only=sorted([*deployment.only, *changed.services]))
+        live_specs |= patch_live_specs(view, name, replace(running, only=changed.services), changed.deployment)
+        names = sorted({*names, *changed.names})
+
     used = {key for template in deployment.templates.values() for key in find_stored_values(template)}
     unused = [key for key in sorted(values) if plain_key(key) not in used]
     notes = [f"The running services do not refer to {summarize_names(unused)}"] if unused else []
@@ -98,7 +109,8 @@ def plan_apply_variables(
     _check_dependencies_started(view, services)
     source = find_running_source(view, stack, deployment.only)
     prepared = prepare_deployment(name, replace(deployment, source=source, notes=notes))
-    planned = plan_deploy(view, prepared, vault, note=f"variables {summarize_names(names)}", keeps_release=True)
+    note = f"variables {summarize_names(names)}"
+    planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
     planned = without_starting_services(view, planned, _is_stopped)
     return PlannedDeploy(planned.plan, [*record_variables(planned.changes, names), *storing])
 
@@ -123,14 +135,12 @@ def _check_dependencies_started(view: StoreView, services: Collection[Service]) 
             )
 
 
-def _running_deployment(view: StoreView, stack: Stack, vault: Vault, author: str) -> Deployment:
-    """Return what each service runs, which is not the current revision after an automatic rollback."""
-    keys = [*stack.current_revision.project["services"]]
-    empty = Deployment(project={"services": {}}, only=keys, author=author, keep_networks=True, origin=stack.origin)
-    running = merge_with_running_services(view, stack, empty, vault)
-    for key in running.project["services"]:
-        if f"services.{key}" not in running.templates:
-            raise CheckoutRequired(f"service {key} was deployed by `stack deploy` or an earlier release")
+def _require_running_deployments(view: StoreView, stack: Stack, vault: Vault) -> list[Deployment]:
+    running = find_running_deployments(view, stack, stack.current_revision.project["services"], vault)
+    for deployment in running:
+        for key in deployment.only:
+            if f"services.{key}" not in deployment.templates:
+                raise CheckoutRequired(f"service {key} was deployed by `stack deploy` or an earlier release")
     return running
 
 
@@ -155,8 +165,8 @@ def _reevaluate(running: Deployment, stored: Mapping[str, str]) -> _Reevaluated:
         if project[section][key] != deployed or contents.get(where) != running.contents.get(where):
             services |= {key} if section == "services" else find_services_using(project, section, key)
             names |= find_differences(effective_values(old), effective_values(new))
-    deployment = replace(running, project=project, contents=contents, templates=templates, only=sorted(services))
-    return _Reevaluated(deployment, sorted(names))
+    deployment = replace(running, project=project, contents=contents, templates=templates)
+    return _Reevaluated(deployment, sorted(services & {*running.only}), sorted(names))
 
 
 def _is_stopped(view: StoreView, service_id: str) -> bool:

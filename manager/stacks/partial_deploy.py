@@ -8,8 +8,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.attachments import host_or_none_network_mode
+from common.compose.names import EXTENSION_KEY
 from common.compose.service_names import cluster_service_name
 from common.compose.variables import PROJECT_TEMPLATE
+from common.compose.web import find_route_references
 from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
@@ -77,22 +79,46 @@ def keep_inactive_services(view: StoreView, prepared: PreparedDeployment) -> Pre
 def merge_with_running_services(view: StoreView, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
     """Complete a partial deployment with the definitions that the other services actually run, to form the next revision."""
     inactive = {*partial.inactive}
-    sources: dict[int, set[str]] = {}  # the services to take from each revision
-    for key in stack.current_revision.project.get("services", {}):
-        if key not in partial.project["services"] and (partial.only or key in inactive):
-            for service in view.find(Service, "name", cluster_service_name(stack.spec.name, key)):
-                sources.setdefault(find_running_revision(stack, service).number, set()).add(key)
+    others = (
+        key for key in stack.current_revision.project.get("services", {}) if key not in partial.project["services"]
+    )
+    keys = [key for key in others if partial.only or key in inactive]
+    return merge_deployments(partial, find_running_deployments(view, stack, keys, vault))
 
-    current = deployment_from_revision(stack, stack.current_revision, vault, partial.author)
+
+def find_running_deployments(view: StoreView, stack: Stack, keys: Iterable[str], vault: Vault) -> list[Deployment]:
+    """Return the deployments that these services run, starting with the current revision's. A rolled back service runs an earlier one.
+
+    Each lists its services in `only`, and has the templates of just the objects that they use.
+    """
+    sources: dict[int, set[str]] = {}  # the services to take from each revision
+    for key in keys:
+        for service in view.find(Service, "name", cluster_service_name(stack.spec.name, key)):
+            sources.setdefault(find_running_revision(stack, service).number, set()).add(key)
+
+    current = deployment_from_revision(stack, stack.current_revision, vault, "")
     rotated = {key for key, progress in stack.current_revision.progress.items() if progress.kept_values}
-    merged = _add_services(partial, current, sources.get(stack.current_revision.number, ()))
+    running = [_for_services(current, sources.get(stack.current_revision.number, ()))]
     for revision in reversed(stack.revisions[:-1]):
-        if keys := sources.get(revision.number):
-            source = deployment_from_revision(stack, revision, vault, partial.author)
-            if keys & rotated:
-                merged = _add_services(merged, with_kept_values(source, current), keys & rotated)
-            merged = _add_services(merged, source, keys - rotated)
-    return merged
+        if members := sources.get(revision.number):
+            source = deployment_from_revision(stack, revision, vault, "")
+            if members & rotated:
+                running.append(_for_services(with_kept_values(source, current), members & rotated))
+            if members - rotated:
+                running.append(_for_services(source, members - rotated))
+    return running
+
+
+def _for_services(source: Deployment, keys: Collection[str]) -> Deployment:
+    used = _add_services(Deployment(project={"services": {}}), source, keys)
+    return replace(source, only=sorted(keys), templates=used.templates)
+
+
+def merge_deployments(partial: Deployment, sources: Iterable[Deployment]) -> Deployment:
+    """Add the services in each source's `only`. If several define an object, the first wins."""
+    for source in sources:
+        partial = _add_services(partial, source, {*source.only})
+    return partial
 
 
 def _add_services(partial: Deployment, source: Deployment, keys: Collection[str]) -> Deployment:
@@ -135,4 +161,5 @@ def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[s
         default = ("default",) if section == "networks" and not host_or_none_network_mode(service) else ()
         for entry in service.get(section) or default:
             names.add(str(entry.get("source", "") if isinstance(entry, dict) else entry).partition(":")[0])
+        names.update(find_route_references((service.get(EXTENSION_KEY) or {}).get("web"), section))
     return names

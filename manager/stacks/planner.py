@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -72,12 +72,14 @@ def plan_deploy(
     rerun_exited: bool = True,
     restored: Revision | None = None,
     keeps_release: bool = False,
+    live_specs: Mapping[str, ServiceSpec] = {},
     ids: Callable[[], str] = random_object_id,
 ) -> PlannedDeploy:
     """Return the plan and the store changes for a deploy. Raises DeployRejected with all errors found.
 
     Like `docker compose up`, a deploy also starts unchanged services that were stopped or have exited, unless the flags disable that.
     A rollback passes its target as `restored`. With `keeps_release`, project files stay as they are, and skipped migrations stay skipped.
+    The services in `live_specs` get those specs instead of the project's (manager/stacks/live_specs.py).
     """
     prepared = keep_legacy_service_specs(view, prepared)
     prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
@@ -85,12 +87,20 @@ def plan_deploy(
         prepared = select_services(view, prepared)
     prepared = keep_inactive_services(view, prepared)
     prepared = apply_moved_tag_policy(view, prepared)
+    prepared = prepared._replace(services={**prepared.services, **live_specs})
     name, deployment, translated, *_ = prepared
     skipped = find_migrations(restored, prepared.services) if restored else set()
     if keeps_release:
         skipped = find_skipped_migrations(view, prepared.services)
     planner = _DeployPlanner(
-        view, prepared, vault, ids, start_stopped=start_stopped, rerun_exited=rerun_exited, skipped=skipped
+        view,
+        prepared,
+        vault,
+        ids,
+        start_stopped=start_stopped,
+        rerun_exited=rerun_exited,
+        skipped=skipped,
+        live=live_specs,
     )
     if planner.errors:
         raise DeployRejected(planner.errors)
@@ -174,6 +184,7 @@ class _DeployPlanner:
         start_stopped: bool,
         rerun_exited: bool,
         skipped: Collection[str] = (),
+        live: Collection[str] = (),
     ) -> None:
         name, deployment, translated, services, spared = prepared
         self.changes: list[Change] = []
@@ -183,6 +194,7 @@ class _DeployPlanner:
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
         self._skipped = skipped
+        self._live = live
         self._view, self.planned_view = view, UncommittedChangesView(view)
         compose_mode = any(runtime_policy(spec.labels).is_deployed_with_project for spec in services.values())
         for key, request in translated.networks.items():
@@ -282,6 +294,7 @@ class _DeployPlanner:
                 middlewares,
                 stale_tasks,
                 key in recreated,
+                keeps_image=key in self._live,
             )
             if existing:
                 self.planned_view.put(existing)

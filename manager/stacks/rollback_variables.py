@@ -12,9 +12,11 @@ from msgspec.structs import replace
 
 from common.compose.spelling import with_current_key_names
 from common.compose.variables import plain_key
-from common.model import Deployment, Revision, Stack
+from common.model import Deployment, Revision, ServiceSpec, Stack
 from common.model.stack import FAILED, VariableTemplate
 from manager.stacks.apply_variables import record_variables
+from manager.stacks.live_specs import patch_live_specs
+from manager.stacks.partial_deploy import find_running_deployments
 from manager.stacks.plan import DeployPlan
 from manager.stacks.planner import PlannedDeploy
 from manager.stacks.revisions import deployment_from_revision
@@ -49,6 +51,16 @@ class RollbackVariables:
             self.deployment = with_rotated_values(self._target, self._current, self._find_kept_values())
         if not _has_same_code(self.deployment, self._current):
             self.deployment = with_untracked_secrets(self.deployment, self._current)
+
+    def find_live_specs(self) -> dict[str, ServiceSpec]:
+        """If the rollback only undoes `env apply`, return the live specs with the earlier values, so that it changes nothing else."""
+        if not self._is_undo or not self._stack.current_revision.variables:
+            return {}
+        specs: dict[str, ServiceSpec] = {}
+        for running in find_running_deployments(self._view, self._stack, self._target.project["services"], self._vault):
+            keys = [key for key in running.only if _image_of(running, key) == _image_of(self._target, key)]
+            specs |= patch_live_specs(self._view, self._stack.spec.name, replace(running, only=keys), self._target)
+        return specs
 
     def _find_deployed_values(self) -> dict[str, str]:
         """After a partial deploy, services can disagree about a variable. The value that is still stored is the newer one."""
@@ -156,3 +168,7 @@ def _with_plain_keys(stored: Mapping[str, str]) -> dict[str, str]:
 
 def _image_digests(deployment: Deployment) -> dict[str, str]:
     return {service: image.digest for service, image in deployment.images.items()}
+
+
+def _image_of(deployment: Deployment, service: str) -> tuple[object, ...]:
+    return deployment.project["services"].get(service, {}).get("image"), deployment.images.get(service)

@@ -71,7 +71,7 @@ class DesiredService(NamedTuple):
     """A service as the compose file defines it. `spec` uses names, not IDs; `registry_auth` is an X-Registry-Auth header.
 
     `start_stopped` and `rerun_exited` control whether the deploy starts the service again even though its definition is unchanged.
-    `stale_tasks` and `recreate` come from the `Deployment`.
+    `stale_tasks` and `recreate` come from the `Deployment`. With `keeps_image`, `spec` has the image that the service runs.
     """
 
     key: str
@@ -84,6 +84,7 @@ class DesiredService(NamedTuple):
     middlewares: PlannedMiddlewares | None = None
     stale_tasks: Collection[str] = ()
     recreate: bool = False
+    keeps_image: bool = False
 
 
 def plan_service(
@@ -96,7 +97,8 @@ def plan_service(
     _check_driver_options(view, desired, existing)
     try:
         is_retagged = existing is not None and _is_image_retagged(view, desired, existing)
-        spec = _pin_image(spec, desired.image, None if is_retagged else existing)
+        if not desired.keeps_image:
+            spec = _pin_image(spec, desired.image, None if is_retagged else existing)
     except InvalidArgument as error:
         raise ComposeError(f"services.{desired.key}.image", error.message) from None
 
@@ -219,8 +221,14 @@ def _without_markers(spec: ServiceSpec) -> ServiceSpec:
 
 def _resolve_file_references(view: StoreView, desired: DesiredService, spec: ServiceSpec) -> ServiceSpec:
     container = spec.task_template.container_spec or ContainerSpec()
-    secrets = [replace(r, secret_id=_resolve_id(view, Secret, r.secret_name, desired.key)) for r in container.secrets]
-    configs = [replace(r, config_id=_resolve_id(view, Config, r.config_name, desired.key)) for r in container.configs]
+    secrets = [
+        replace(r, secret_id=r.secret_id or _resolve_id(view, Secret, r.secret_name, desired.key))
+        for r in container.secrets
+    ]
+    configs = [
+        replace(r, config_id=r.config_id or _resolve_id(view, Config, r.config_name, desired.key))
+        for r in container.configs
+    ]
     container = replace(container, secrets=secrets, configs=configs)
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
 
