@@ -24,6 +24,7 @@ from cli.build.unfetched import describe_unfetched_files
 from cli.compose.find import ComposeProject
 from cli.stack.build_config import ServiceImageBuild
 from cli.stack.checkout_digest import digest_build_inputs
+from cli.stack.differences import CheckoutDifference, confirm_differences
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
 from common.fs.file_tree import TreeEntry
 
@@ -40,11 +41,19 @@ class BuildInputs:
     """Scans the contexts of one deploy's builds, each at most once."""
 
     def __init__(self, project: ComposeProject, builds: Mapping[str, ServiceImageBuild]) -> None:
+        self._project = project
         self._services = project.compose["services"]
         self._builds = builds
         self._trees: dict[tuple[object, ...], ContextTree] = {}
         self._digests: dict[tuple[str, ContextScope], str] = {}
         self.uploaded_scopes: dict[str, ContextScope | None] = {}  # by service; None for an archive
+
+    def with_builds(self, builds: Mapping[str, ServiceImageBuild]) -> BuildInputs:
+        """Return the inputs of the same scanned files with other build settings."""
+        other = BuildInputs(self._project, builds)
+        other._trees = self._trees
+        other.uploaded_scopes = self.uploaded_scopes
+        return other
 
     def scan(self, name: str, scope: ContextScope) -> ContextTree | None:
         """Return the files of a service's build, or None if its context is not a directory. Raises CliError."""
@@ -71,6 +80,10 @@ class BuildInputs:
                 if tree := self.scan(name, ContextScope.USED):
                     warnings += describe_unfetched_files(tree, sources.location, sources.contexts)
         return [*dict.fromkeys(warnings)]
+
+    def confirm_unfetched(self, names: Iterable[str], *, prompt: bool) -> None:
+        if unfetched := self.describe_unfetched(sorted(names)):
+            confirm_differences([*map(CheckoutDifference, unfetched)], prompt=prompt)
 
     def create_record(self, name: str) -> str:
         return self._compute_record(name, self.uploaded_scopes.get(name))

@@ -14,13 +14,15 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
 from cli.compose.find import ComposeProject
+from cli.escape import echo, escape_control_chars
 from cli.image_digest import resolve_image_digest
 from cli.show.status_area import StatusLines
 from cli.stack.build_config import plan_builds
 from cli.stack.build_flags import BuildFlags
 from cli.stack.build_inputs import BuildInputs
+from cli.stack.build_records import BuildRecords
+from cli.stack.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.images import (
     build_project_images,
@@ -33,7 +35,7 @@ from cli.stack.images import (
 )
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
-from cli.stack.request import build_deployment, send_deployment, stack_api_path
+from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import normalize_image_name
 from common.compose.images import UNBUILT_DIGEST
 from common.notation.references import split_image_reference
@@ -62,18 +64,6 @@ class _ImageState(Enum):
     CHANGED = auto()
 
 
-class _DeployedImage(NamedTuple):
-    """Holds what a revision records about a service. Unknown values are empty."""
-
-    name: str = ""
-    digest: str = ""
-    build_inputs: str = ""
-
-    @property
-    def pin(self) -> tuple[str, str]:
-        return self.name, self.digest
-
-
 def prepare_project_images(
     node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
 ) -> ProjectImages:
@@ -81,7 +71,7 @@ def prepare_project_images(
     selection = _ImageSelection(node, project, flags, lines)
     remaining = selection.project_without_published_builds()
     if flags.no_build:
-        return ProjectImages(find_built_images(node, remaining), {})
+        return ProjectImages(selection.find_prebuilt_images(), {})
 
     for name in selection.published:
         image = project.compose["services"][name]["image"]
@@ -95,11 +85,18 @@ def prepare_project_images(
     return ProjectImages(built, {name: selection.record_inputs(name) for name in selection.builds})
 
 
+def without_published_builds(
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
+) -> ComposeProject:
+    """Return the project without the `build` of the services that run a published image."""
+    return _ImageSelection(node, project, flags, lines).project_without_published_builds()
+
+
 def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
     """Return the project's plan without building. An image counts as changed if its build inputs have. Raises CliError."""
     selection = _ImageSelection(node, project, flags, StatusLines(()))
     if flags.no_build:
-        built = find_built_images(node, selection.project_without_published_builds())
+        built = selection.find_prebuilt_images()
         return _request_plan(node, project, built, flags)
 
     expected = {name: selection.predict_image(name) for name in selection.states}
@@ -177,6 +174,28 @@ class _ImageSelection:
     def project_without_published_builds(self) -> ComposeProject:
         return _without_builds(self._project, self.published)
 
+    def find_prebuilt_images(self) -> dict[str, tuple[str, str]]:
+        """Return the images for --no-build. Raises CliError if one was never built."""
+        latest = find_built_images(self._node, self.project_without_published_builds())
+        return {name: self._avoid_foreign_build(name, image) for name, image in latest.items()}
+
+    def _avoid_foreign_build(self, name: str, latest: tuple[str, str]) -> tuple[str, str]:
+        builds = self._records.find(name)
+        if builds is None or not builds.is_latest_foreign:
+            return latest
+        if builds.own:
+            return builds.own
+        deployed = self._find_deployed(name)
+        if deployed.name == latest[0] and self._records.has_deployed_inputs(name):
+            return deployed.pin
+
+        # A pipeline's deploy job can lack the generated files that its build job had.
+        warning = (
+            f"WARNING: {name} gets an image that another checkout has built from other files, because of --no-build"
+        )
+        echo(escape_control_chars(warning), err=True)
+        return latest
+
     def predict_image(self, name: str) -> tuple[str, str]:
         """Return the (image, digest) that a build would produce, as far as that is known."""
         if self.states[name] is _ImageState.CHANGED:
@@ -193,7 +212,7 @@ class _ImageSelection:
 
     def _find_cached_image(self, name: str) -> tuple[str, str] | None:
         target = target_image_name(self._node, self._project, name)
-        history = [_read_deployed_image(revision, name) for revision in self._revisions]
+        history = [read_deployed_image(revision, name) for revision in self._revisions]
         builds = [each for each in history if self._is_build_of(each, target)]
         recorded = [each for each in builds if each.build_inputs]
         candidates = [each.pin for each in recorded if self.inputs.matches(name, each.build_inputs)]
@@ -217,14 +236,22 @@ class _ImageSelection:
         return _ImageState.UNCHANGED
 
     def _find_replaced_builds(self, names: Collection[str]) -> Iterator[str]:
-        """Yield the services whose deployed image was deleted, or was replaced by `shoal compose build`."""
+        """Yield the services whose deployed image was deleted, or was replaced by this checkout's `shoal compose build`."""
         targets = {name: target_image_name(self._node, self._project, name) for name in names}
         latest = find_latest_builds(self._node, targets.values())
         for name, target in targets.items():
-            if latest[target] != self._find_deployed(name).pin:
+            if latest[target] != self._find_deployed(name).pin and not self._has_only_foreign_build(name):
                 yield name
 
-    def _is_build_of(self, deployed: _DeployedImage, target: str) -> bool:
+    def _has_only_foreign_build(self, name: str) -> bool:
+        """Return whether another checkout has moved the tag away from a deployed image that still exists."""
+        builds = self._records.find(name)
+        deployed = self._find_deployed(name).pin
+        if builds is None or not builds.is_latest_foreign or builds.own not in (None, deployed):
+            return False
+        return has_built_image(self._node, "@".join(deployed))
+
+    def _is_build_of(self, deployed: DeployedImage, target: str) -> bool:
         if self._node.registry:
             return deployed.name == target and bool(deployed.digest)
         return split_image_reference(deployed.name)[0] == split_image_reference(target)[0]  # its tag is its ID
@@ -265,19 +292,16 @@ class _ImageSelection:
         recorded = self._find_deployed(name).build_inputs
         return bool(recorded) and not self.inputs.matches(name, recorded)
 
-    def _find_deployed(self, name: str) -> _DeployedImage:
-        return _read_deployed_image(self._revisions[-1], name) if self._revisions else _DeployedImage()
+    def _find_deployed(self, name: str) -> DeployedImage:
+        return read_deployed_image(self._revisions[-1], name) if self._revisions else DeployedImage()
+
+    @cached_property
+    def _records(self) -> BuildRecords:
+        return BuildRecords(self._node, self._project, self.inputs, self._revisions)
 
     @cached_property
     def _revisions(self) -> list[dict[str, Any]]:
-        return _fetch_revisions(self._node, self._project.name)
-
-
-def _read_deployed_image(revision: Mapping[str, Any], name: str) -> _DeployedImage:
-    service = revision.get("Project", {}).get("services", {}).get(name, {})
-    pin = revision.get("Images", {}).get(name, {})
-    inputs = revision.get("BuildInputs", {}).get(name, "")
-    return _DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
+        return fetch_revisions(self._node.client, self._project.name)
 
 
 def _find_published(client: DaemonClient, images: Mapping[str, str], lines: StatusLines) -> set[str]:
@@ -298,16 +322,6 @@ def _find_published(client: DaemonClient, images: Mapping[str, str], lines: Stat
         return {service for service, image in images.items() if lookups[image].result()}
     finally:
         pool.shutdown(wait=False, cancel_futures=True)
-
-
-def _fetch_revisions(node: DeployTargetNode, stack: str) -> list[dict[str, Any]]:
-    try:
-        revisions: list[dict[str, Any]] = node.client.get(stack_api_path(stack))["Revisions"]
-    except ApiError as error:
-        if error.status not in (403, 404):  # the deploy itself reports a stack of another user
-            raise
-        return []
-    return revisions
 
 
 def _without_builds(project: ComposeProject, names: Collection[str]) -> ComposeProject:

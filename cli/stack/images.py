@@ -151,17 +151,23 @@ def find_built_images(node: DeployTargetNode, project: ComposeProject) -> dict[s
     results = {}
     for name in find_required_builders(project):
         image = target_image_name(node, project, name)
-        if (result := find_latest_build(node, image)) is None:
+        if (result := find_tagged_build(node, image)) is None:
             published = project.compose["services"][name].get("image")
             lookup = f", and {published} was not found" if published else ""
             raise CliError(
                 f"service {name} has no image: {image} has not been built{lookup}. Run again without --no-build",
                 EXIT_BUILD_FAILED,
             )
-        if not node.registry:
-            _tag_image(node.client, image, result[0])
         results[name] = result
     return results
+
+
+def find_tagged_build(node: DeployTargetNode, image: str) -> tuple[str, str] | None:
+    """Act like `find_latest_build`, and make sure that tasks can find the image under the returned name."""
+    result = find_latest_build(node, image)
+    if result and not node.registry:
+        _tag_image(node.client, image, result[0])
+    return result
 
 
 def has_built_image(node: DeployTargetNode, image: str) -> bool:

@@ -103,6 +103,10 @@ class DeployTargetNode:
             return LocalNode(self._info["Swarm"]["NodeID"], self._info["Name"])
         return None
 
+    def is_remote_for(self, compose: MergedComposeFiles) -> bool:
+        """Return whether the daemon is reached over the network, or runs on another machine than the project."""
+        return self.client.is_remote or not self.sees_project_files(compose)
+
     def sees_project_files(self, compose: MergedComposeFiles) -> bool:
         """Return whether the daemon finds this very project at the same path.
 

@@ -10,35 +10,32 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
 from cli.compose.find import ComposeProject
 from cli.escape import echo, escape_control_chars
 from cli.image_digest import resolve_image_digest
-from cli.stack.request import stack_api_path
+from cli.stack.deployed_images import Image, fetch_revisions
 from cli.stack.shared_images import find_image_building_services, normalize_image_name
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.text.image_reference import parse_reference
 
-_Image = tuple[str, str]  # name and digest; the digest is "" if the image is in no registry
-
 
 def replace_rolled_back_images(
-    client: DaemonClient, project: ComposeProject, built: Mapping[str, _Image]
-) -> dict[str, _Image]:
+    client: DaemonClient, project: ComposeProject, built: Mapping[str, Image]
+) -> dict[str, Image]:
     """Return `built`, with the running image for each service whose newest image was deployed and then replaced."""
-    revisions = _fetch_revisions(client, project.name)
+    revisions = fetch_revisions(client, project.name)
     if len(revisions) < 2:
         return {**built}
 
     builders = find_image_building_services(project)
     selected = {*(project.only or project.compose["services"]), *built}
     images = {**built}
-    for key, running in _fetch_running_images(client, project):
+    for key, running in fetch_running_images(client, project):
         if key not in selected:
             continue
         replaced = {*_recorded_images(revisions, key)} - {running}
-        newest = built.get(builders.get(key, key))
+        newest = built.get(key) or built.get(builders.get(key, key))
         if newest is None:
             newest = _resolve_moved_tag(client, project.compose["services"][key], running, replaced)
         if newest is None:
@@ -53,16 +50,7 @@ def replace_rolled_back_images(
     return images
 
 
-def _fetch_revisions(client: DaemonClient, stack: str) -> list[dict[str, Any]]:
-    try:
-        return list(client.get(stack_api_path(stack))["Revisions"])
-    except ApiError as error:
-        if error.status not in (403, 404):  # the command's own request reports a stack of another user
-            raise
-        return []
-
-
-def _fetch_running_images(client: DaemonClient, project: ComposeProject) -> Iterator[tuple[str, _Image]]:
+def fetch_running_images(client: DaemonClient, project: ComposeProject) -> Iterator[tuple[str, Image]]:
     """Yield each service's key and image. After an automatic rollback, that is not the current revision's image."""
     keys = {cluster_service_name(project.name, key): key for key in project.compose["services"]}
     for service in client.get("/services", filters={"label": [f"{STACK_LABEL}={project.name}"]}):
@@ -72,7 +60,7 @@ def _fetch_running_images(client: DaemonClient, project: ComposeProject) -> Iter
             yield keys[spec["Name"]], _normalize((name, digest))
 
 
-def _recorded_images(revisions: list[dict[str, Any]], key: str) -> Iterator[_Image]:
+def _recorded_images(revisions: list[dict[str, Any]], key: str) -> Iterator[Image]:
     for revision in revisions:
         if service := revision["Project"]["services"].get(key):
             digest = revision.get("Images", {}).get(key, {}).get("Digest", "")
@@ -80,8 +68,8 @@ def _recorded_images(revisions: list[dict[str, Any]], key: str) -> Iterator[_Ima
 
 
 def _resolve_moved_tag(
-    client: DaemonClient, service: Mapping[str, Any], running: _Image, replaced: set[_Image]
-) -> _Image | None:
+    client: DaemonClient, service: Mapping[str, Any], running: Image, replaced: set[Image]
+) -> Image | None:
     """Return the newest image of a published tag, if the service runs that tag and has run other images of it."""
     name = str(service.get("image") or "")
     running_name, running_digest = running
@@ -93,12 +81,12 @@ def _resolve_moved_tag(
     return (name, digest) if digest and (running_name, digest) in replaced else None
 
 
-def _normalize(image: _Image) -> _Image:
+def _normalize(image: Image) -> Image:
     name, digest = image
     return normalize_image_name(name), digest
 
 
-def _spell_like(model: _Image, image: _Image) -> _Image:
+def _spell_like(model: Image, image: Image) -> Image:
     """Return `image` under the name that a deploy would use, because another spelling would change the service."""
     name, digest = image
     if normalize_image_name(model[0]) == name:

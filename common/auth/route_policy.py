@@ -210,6 +210,8 @@ POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              manager
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow/name                       managers
+GET    /shoal/v1/cluster/stacks/{name}/images        deploy              managers
+POST   /shoal/v1/cluster/stacks/{name}/images        deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers
 GET    /shoal/v1/cluster/logs                        deploy view         managers
 GET    /shoal/v1/cluster/stacks/{name}/paths         deploy              managers

@@ -48,6 +48,7 @@ PEER_LIVENESS = "peer liveness"  # an older node would drop `Peer.is_down`
 PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
 MAINTENANCE = "maintenance mode"  # an older leader would reopen the routes
 IMPORT_FENCES = "import fences"  # an older manager or node would let Compose start an imported project again
+BUILD_RECORDS = "build records"  # an older manager would drop `RegistryManifest.builds`
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`
 IMAGE_COPIES = "image copies"  # likewise for `Task.image_copies`
@@ -70,6 +71,7 @@ SUPPORTED_FEATURES = [
     MAINTENANCE,
     IMPORT_FENCES,
     PEER_LIVENESS,
+    BUILD_RECORDS,
     RETAINED_DATA,
     STANDBY_IMAGES,
     IMAGE_COPIES,

@@ -30,6 +30,15 @@ class RegistryTag(Object, frozen=True, kw_only=True):
     former_paths: dict[str, tuple[str, str, str]] = {}
 
 
+class ImageBuild(Spec, frozen=True, kw_only=True):
+    """Records that a client built an image under `tag`. Only clients interpret the digests `checkout` and `inputs`."""
+
+    checkout: str = ""
+    inputs: str = ""
+    tag: str = ""
+    at: datetime = EPOCH
+
+
 class RegistryManifest(Object, frozen=True, kw_only=True):
     """Stores a manifest. `blobs` holds its config and layer digests, and `children` holds the manifest digests of an index.
 
@@ -47,6 +56,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     subject: str = ""
     artifact_type: str = ""
     collection: ImageCollectionState | None = None
+    builds: list[ImageBuild] = []
 
 
 class RegistryBlob(Object, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from manager.api.data_path.encryption import EncryptionApi
 from manager.api.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.downgrade import DowngradeApi
 from manager.api.events import EventsApi
+from manager.api.image_builds import ImageBuildsApi
 from manager.api.job_runs import JobRunsApi
 from manager.api.locate import ContainerLocatorApi
 from manager.api.logs import LogsApi
@@ -68,6 +69,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         SecretsApi,
         ConfigsApi,
         StacksApi,
+        ImageBuildsApi,
         StackBuildsApi,
         StackRemovalApi,
         StackVariablesApi,

@@ -172,6 +172,7 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         subject=request.subject,
         artifact_type=manifest.artifact_type,
         collection=ImageCollectionState() if _is_collectible(request, existing) else None,
+        builds=existing.builds if existing else [],
     )
     if existing is None:
         yield PutObject(record)

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import ApiError
 from cli.commands.compose.group import progress_option, set_progress_mode
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
@@ -18,17 +18,16 @@ from cli.names.arguments import names_argument
 from cli.pull import pull_image
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
-from cli.stack.build_flags import BuildFlags
+from cli.stack.build_config import plan_builds
+from cli.stack.build_inputs import BuildInputs
+from cli.stack.build_records import record_builds
 from cli.stack.current import load_current_project
-from cli.stack.image_sources import prepare_project_images
-from cli.stack.images import EXIT_BUILD_FAILED, build_project_images
+from cli.stack.images import build_project_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.shared_images import find_image_building_services
 from common.compose.keys import require_compose_map
 from common.compose.values import as_key_value_map
 from common.notation.references import split_image_reference
-
-BuiltImages = dict[str, tuple[str, str]]  # (image, digest) by service
 
 
 @click.command(
@@ -79,24 +78,16 @@ def build_services(
                 section = {"context": section} if isinstance(section, str) else require_compose_map(section, where)
                 merged = {**as_key_value_map(section.get("args"), f"{where}.args"), **args}
             services[name] = {**service, "build": {**section, **flags, "args": merged}}
-    project = project._replace(compose=project.compose.with_services(services))
-    lines = StatusLines(project.only or services, quiet=quiet)
-    if not build_project_images(DeployTargetNode(session.client), project, lines):
+    overridden = project._replace(compose=project.compose.with_services(services))
+
+    node = DeployTargetNode(session.client)
+    inputs = BuildInputs(overridden, plan_builds(overridden))
+    built = build_project_images(node, overridden, StatusLines(project.only or services, quiet=quiet), inputs)
+    if built:
+        # Later commands have no --build-arg, so they compare the settings in the file.
+        record_builds(node, project, inputs.with_builds(plan_builds(project)), built)
+    else:
         echo("WARNING: nothing to build: no selected service has a build section", err=True)
-
-
-def find_or_build_images(
-    node: DeployTargetNode, project: ComposeProject, *, rebuild: bool, no_build: bool = False
-) -> BuiltImages:
-    """Return the most recently built images of the selected services. Build them if one is missing, or with `rebuild`."""
-    lines = StatusLines(project.only or project.compose["services"])
-    if not rebuild:
-        try:
-            return prepare_project_images(node, project, lines, BuildFlags(no_build=True)).built
-        except CliError as error:
-            if no_build or error.exit_code != EXIT_BUILD_FAILED:
-                raise
-    return prepare_project_images(node, project, lines, BuildFlags(build=rebuild)).built
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose pull", "shoal compose pull db"])

@@ -8,7 +8,6 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.api.urls import object_path
 from cli.commands.compose.containers import list_project_containers
-from cli.commands.compose.images import find_or_build_images
 from cli.commands.service.scale import parse_scale, scale_services
 from cli.compose.find import ProjectLoader
 from cli.escape import echo
@@ -19,7 +18,12 @@ from cli.names.services import Service, compose_service_name
 from cli.service.health import fetch_service_health
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.show.status_area import StatusLines
+from cli.stack.build_flags import BuildFlags
 from cli.stack.current import current_project_name, find_project_services
+from cli.stack.database_ports import confirm_new_database_ports
+from cli.stack.existing_images import find_or_build_images
+from cli.stack.image_sources import prepare_project_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
 from cli.stack.plan import print_plan_notes
@@ -64,8 +68,13 @@ def create(
         project = override_pull_policy(project, pull)
     node = DeployTargetNode(session.client)
     confirm_project_origin(node, project)
+    confirm_new_database_ports(node.client, project, yes=yes)
 
-    built = find_or_build_images(node, project, rebuild=build, no_build=no_build)
+    if no_build:
+        lines = StatusLines(project.only or project.compose["services"])
+        built = prepare_project_images(node, project, lines, BuildFlags(no_build=True)).built
+    else:
+        built = find_or_build_images(node, project, rebuild=build).images
     if not build and not no_build:
         built = replace_rolled_back_images(node.client, project, built)
     body = build_deployment(node, project, built)

@@ -12,7 +12,6 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.commands.compose.containers import TerminalFlags, should_allocate_tty, terminal_options
-from cli.commands.compose.images import BuiltImages, find_or_build_images
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.escape import echo
@@ -22,14 +21,15 @@ from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.stack.current import load_current_project
+from cli.stack.existing_images import ChosenImages, find_or_build_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.one_off import run_attached_one_off, wait_for_one_off_task
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
+from cli.stack.run_dependencies import start_dependencies
 from cli.stack.run_files import CopiedPath, OneOffFiles
 from cli.stack.run_mounts import RunMounts
 from cli.stack.running_images import replace_rolled_back_images
-from cli.stack.target import confirm_project_origin
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
@@ -130,15 +130,15 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     files = OneOffFiles(session.client, copied_paths)
 
     project = project._replace(only=[name]) if flags.no_deps else project
-    built = _choose_images(node, project, one_off, flags)
+    chosen = _choose_images(node, project, one_off, flags)
     if dependencies := [other for other in project.only if other != name]:
-        _deploy_dependencies(node, project._replace(only=dependencies), built)
+        start_dependencies(node, project._replace(only=dependencies), chosen)
     options: dict[str, bool | str] = {
         "detach": flags.detach,
         "use-aliases": flags.use_aliases,
         "name": flags.container_name,
     }
-    plan = send_deployment(node, one_off, build_deployment(node, one_off, built), one_off=options)
+    plan = send_deployment(node, one_off, build_deployment(node, one_off, chosen.images), one_off=options)
     print_plan_notes(plan)
     job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
     if not flags.detach:
@@ -149,12 +149,13 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
 
 def _choose_images(
     node: DeployTargetNode, project: ComposeProject, one_off: ComposeProject, flags: _OneOffFlags
-) -> BuiltImages:
+) -> ChosenImages:
     """Return the images of the command and its dependencies. `one_off` is the project with the command line applied."""
-    built = find_or_build_images(node, project, rebuild=flags.build)
+    chosen = find_or_build_images(node, project, rebuild=flags.build)
     if flags.build:
-        return built
-    return replace_rolled_back_images(node.client, one_off._replace(only=project.only), built)
+        return chosen
+    images = replace_rolled_back_images(node.client, one_off._replace(only=project.only), chosen.images)
+    return chosen._replace(images=images)
 
 
 def _check_name_is_free(client: DaemonClient, name: str) -> None:
@@ -218,9 +219,3 @@ def _resolve_volume_options(
         service["labels"] = {**as_labels(service.get("labels"), f"services.{name}.labels"), COPIES_FILES_LABEL: "true"}
     compose = compose.with_sections(services={**compose["services"], name: service}, volumes=mounts.volumes)
     return project._replace(compose=compose), mounts.copies
-
-
-def _deploy_dependencies(node: DeployTargetNode, project: ComposeProject, built: BuiltImages) -> None:
-    """Deploy the selected services without waiting. The managers hold the command back until they are ready."""
-    confirm_project_origin(node, project)
-    print_plan_notes(send_deployment(node, project, build_deployment(node, project, built)))

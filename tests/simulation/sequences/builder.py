@@ -4,15 +4,22 @@ import io
 import tarfile
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from common.api import http
 from common.errors import NotFound
+from common.model import RegistryManifest, RegistryTag
+from common.model.image_collection import ImageCollectionState
+from common.model.registry import repository_object_id, tag_id
+from manager.store.base import PutObject
+from tests.simulation.sequences.world import World
 
 
 class SimulatedBuilder:
     """An image's ID and digest are the number that ends its Dockerfile."""
 
-    def __init__(self) -> None:
+    def __init__(self, world: World) -> None:
+        self._world = world
         self._local: dict[str, str] = {}  # digests by reference
         self._pushed: dict[str, str] = {}
 
@@ -42,7 +49,24 @@ class SimulatedBuilder:
         digest = self._local[tagged]
         for reference in (tagged, f"{tagged}@{digest}", f"{repository}@{digest}"):
             self._pushed[reference] = digest
+        self._store_manifest(repository.partition("/")[2], request.query["tag"], digest)
         return http.json_response({"aux": {"Digest": digest}})
+
+    def _store_manifest(self, repository: str, name: str, digest: str) -> None:
+        view = self._world.view
+        manifest = RegistryManifest(
+            id=repository_object_id(repository, digest),
+            repository=repository,
+            digest=digest,
+            content=digest,
+            size=1,
+            media_type="",
+            collection=ImageCollectionState(),
+        )
+        tag = RegistryTag(id=tag_id(repository, name), repository=repository, tag=name, digest=digest)
+        manifest = view.get(RegistryManifest, manifest.id) or manifest
+        tag = view.get(RegistryTag, tag.id) or tag
+        self._world.commit(PutObject(manifest), PutObject(replace(tag, digest=digest)))
 
     async def _describe(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]

@@ -108,7 +108,7 @@ class SimulatedDaemon:
             web.get(FIND_DIRECTORIES_PATH, _respond_with({})),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
-            *SimulatedBuilder().routes(),
+            *SimulatedBuilder(self._world).routes(),
             *self.docker.routes(),
         ]
         self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)

@@ -104,9 +104,7 @@ def test_pull_skips_images_that_the_project_builds(line: str, daemon: FakeDaemon
 @pytest.mark.parametrize("command", ["build", "compose build"])
 def test_build_flags_override_the_file(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     builds: dict[str, Any] = {}
-    monkeypatch.setattr(
-        images, "build_project_images", lambda node, project, lines: builds.update(plan_builds(project))
-    )
+    monkeypatch.setattr(images, "build_project_images", lambda node, project, *_: builds.update(plan_builds(project)))
     assert run_command_line([*command.split(), "--no-cache", "--build-arg", "B=3"]) == 0
     assert builds["web"].query["nocache"]
     arguments = builds["web"].query["buildargs"]

@@ -32,7 +32,9 @@ class FakeCluster:
         self.scope: ContextScope | None = ContextScope.USED
         self.on_node: set[str] = set()
         self.revisions: list[dict[str, Any]] = []
-        self.node: Any = SimpleNamespace(client=self, registry="r:5000", is_only_node=False, confines_images=False)
+        self.node: Any = SimpleNamespace(
+            client=self, registry="r:5000", is_only_node=False, confines_images=False, is_remote_for=lambda _: False
+        )
 
     def get(self, path: str) -> dict[str, Any]:
         if "/stacks/" in path and self.revisions:

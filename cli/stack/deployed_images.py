@@ -1,0 +1,52 @@
+"""Reads what a stack's revisions record about the images of its services."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from cli.stack.request import stack_api_path
+
+Image = tuple[str, str]  # name and digest; the digest is "" if the image is in no registry
+
+
+class DeployedImage(NamedTuple):
+    """Holds what a revision records about a service. Unknown values are empty."""
+
+    name: str = ""
+    digest: str = ""
+    build_inputs: str = ""
+
+    @property
+    def pin(self) -> Image:
+        return self.name, self.digest
+
+
+def fetch_revisions(client: DaemonClient, stack: str) -> list[dict[str, Any]]:
+    try:
+        return list(client.get(stack_api_path(stack))["Revisions"])
+    except ApiError as error:
+        if error.status not in (403, 404):  # the command's own request reports a stack of another user
+            raise
+        return []
+
+
+def read_deployed_image(revision: Mapping[str, Any], name: str) -> DeployedImage:
+    service = revision.get("Project", {}).get("services", {}).get(name, {})
+    pin = revision.get("Images", {}).get(name, {})
+    inputs = revision.get("BuildInputs", {}).get(name, "")
+    return DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
+
+
+def find_release_time(revisions: Sequence[Mapping[str, Any]], name: str) -> datetime | None:
+    """Return when the service got its current image, or None if it is not deployed."""
+    released_at = None
+    for revision in reversed(revisions):
+        image = read_deployed_image(revision, name)
+        if not image.name or image.pin != read_deployed_image(revisions[-1], name).pin:
+            break
+        released_at = datetime.fromisoformat(revision["At"])
+    return released_at

@@ -1,0 +1,86 @@
+"""Endpoints that record which checkout built an image ahead of its deploy. cli/stack/build_records.py uses them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from common.api import http
+from common.auth import caller
+from common.errors import InvalidArgument, NotFound
+from common.model import RegistryManifest, RegistryTag
+from common.model.feature_gates import BUILD_RECORDS
+from common.model.registry import ImageBuild, repository_object_id, tag_id
+from common.reasons import ErrorCode
+from common.text.image_reference import parse_reference
+from manager.api.base import Endpoints
+from manager.state.scoped_view import view_for_caller
+from manager.store.base import Change, PutObject, StoreView
+from manager.validation.confinement import check_stack_access
+from manager.validation.version_skew import find_outdated_manager
+
+PATH = "/shoal/v1/cluster/stacks/{name}/images"
+MAX_BUILDS_PER_IMAGE = 10
+MAX_FIELD_LENGTH = 128
+
+
+class ImageBuildsApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.get(PATH, self.list_builds), web.post(PATH, self.record_build)]
+
+    async def list_builds(self, request: web.Request) -> web.Response:
+        """Return the builds of the tag `image`, newest first. `Published` means that a user has pushed the tag's current image."""
+        check_stack_access(request.match_info["name"], caller.current_caller())
+        image = parse_reference(request.query.get("image", ""))
+        await self._context.store.barrier()
+        view = self._context.view
+        _check_supported(view)
+
+        manifests = view.find(RegistryManifest, "repository", image.path)
+        builds = [(build, each.digest) for each in manifests for build in each.builds if build.tag == image.tag]
+        builds.sort(key=lambda entry: entry[0].at, reverse=True)
+
+        tag = view.get(RegistryTag, tag_id(image.path, image.tag))
+        latest = tag.digest if tag else ""
+        return http.json_response(
+            {
+                "Latest": latest,
+                "Published": any(each.digest == latest and each.collection is None for each in manifests),
+                "Builds": [
+                    {"Digest": digest, "Checkout": build.checkout, "Inputs": build.inputs, "At": build.at}
+                    for build, digest in builds
+                ],
+            }
+        )
+
+    async def record_build(self, request: web.Request) -> web.Response:
+        """Record a build of `image`, which has a tag and a digest."""
+        check_stack_access(request.match_info["name"], caller.current_caller())
+        image = parse_reference(request.query.get("image", ""))
+        body = await http.read_json(request, ImageBuild)
+        if max(len(body.checkout), len(body.inputs)) > MAX_FIELD_LENGTH:
+            raise InvalidArgument(f"Checkout and Inputs must not exceed {MAX_FIELD_LENGTH} characters")
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            _check_supported(view)
+            visible = view_for_caller(view, caller.current_caller())
+            manifest = visible.get(RegistryManifest, repository_object_id(image.path, image.digest))
+            if manifest is None:
+                raise NotFound(f"image {image} is not in the cluster's registry: build it again")
+
+            builds = [*manifest.builds, replace(body, tag=image.tag, at=view.now)]
+            return [PutObject(replace(manifest, builds=builds[-MAX_BUILDS_PER_IMAGE:]))], None
+
+        await self._context.store.barrier()
+        await self._context.transact(build)
+        return http.empty_response()
+
+
+def _check_supported(view: StoreView) -> None:
+    if find_outdated_manager(view, BUILD_RECORDS):
+        raise NotFound(
+            "builds are not recorded while a manager runs an earlier release: run `shoal cluster upgrade`",
+            code=ErrorCode.OUTDATED_MANAGER,
+        )

@@ -1,0 +1,118 @@
+"""Tests whose builds and definitions the commands use when several checkouts share a remote cluster."""
+
+import pytest
+
+from cli.stack.node import DeployTargetNode
+from common.one_off import ONE_OFF_LABEL
+from manager.api import image_builds
+from tests.simulation.variables.checkout import Checkout
+
+COMPOSE = """
+services:
+  db: {image: 'db:1', restart: always}
+  migrate: {build: ., depends_on: [db]}
+  web: {build: ., restart: always, depends_on: {migrate: {condition: service_completed_successfully}}}
+"""
+
+
+def check_out(checkout: Checkout, release: int) -> None:
+    checkout.write({"compose.yaml": COMPOSE, "Dockerfile": f"FROM scratch\nLABEL image={release}\n"})
+
+
+def build(checkout: Checkout, release: int, flags: str = "") -> None:
+    check_out(checkout, release)
+    checkout.shoal(f"compose build {flags}")
+
+
+def deployed(checkout: Checkout, name: str) -> int:
+    return int(checkout.container(name)["Image"][-1])
+
+
+def run(checkout: Checkout) -> tuple[int, int]:
+    """Run a command, and return its release and that of the migration."""
+    checkout.shoal("compose run --detach web")
+    [job] = [each for each in checkout.cluster.get("/services") if ONE_OFF_LABEL in each["Spec"]["Labels"]]
+    return int(job["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"][-1]), deployed(checkout, "migrate")
+
+
+@pytest.fixture(autouse=True)
+def first_release(laptop: Checkout) -> None:
+    check_out(laptop, 1)
+    laptop.shoal("up --wait")
+
+
+def test_run_ignores_foreign_builds_and_edited_dependencies(laptop: Checkout, clone: Checkout) -> None:
+    build(clone, 2)
+    laptop.shoal("compose stop db")
+    check_out(laptop, 3)
+    laptop.write({"compose.yaml": COMPOSE.replace("db:1", "db:2")})
+
+    assert run(laptop) == (1, 1)
+    assert laptop.revision() == 1
+    assert not laptop.service("db").get("Stopped")
+
+
+def test_run_uses_own_build_after_an_edit_and_a_foreign_build(laptop: Checkout, clone: Checkout) -> None:
+    build(laptop, 2)
+    build(clone, 3)
+    check_out(laptop, 4)
+    assert run(laptop) == (2, 2)
+    assert deployed(laptop, "web") == 1
+
+
+def test_pipeline_can_build_and_release_in_different_checkouts(laptop: Checkout, clone: Checkout) -> None:
+    build(clone, 2, "--build-arg COMMIT=abc")
+    check_out(laptop, 2)
+    assert run(laptop) == (2, 2)
+    laptop.shoal("up --wait --no-build")
+    assert deployed(laptop, "web") == 2
+
+
+def test_later_release_supersedes_own_build(laptop: Checkout, clone: Checkout) -> None:
+    build(laptop, 2)
+    check_out(clone, 3)
+    clone.shoal("up --wait")
+    check_out(laptop, 3)
+    assert run(laptop) == (3, 3)
+
+
+def test_run_after_a_rollback_changes_nothing(laptop: Checkout) -> None:
+    build(laptop, 2)
+    laptop.shoal("up --wait")
+    laptop.shoal("rollback")
+    assert run(laptop) == (1, 1)
+    assert laptop.revision() == 3
+
+
+def test_missing_dependencies_are_built_from_this_checkout(laptop: Checkout, clone: Checkout) -> None:
+    laptop.shoal("down --yes")
+    build(clone, 2)
+    assert run(laptop) == (1, 1)
+
+
+def test_deploys_ignore_a_foreign_build(laptop: Checkout, clone: Checkout) -> None:
+    build(clone, 2)
+    for command in ("compose create", "compose create --no-build", "up --wait --no-build", "up --wait"):
+        laptop.shoal(command)
+        assert laptop.revision() == 1, command
+
+
+def test_no_build_names_a_foreign_build_if_nothing_matches(laptop: Checkout, clone: Checkout) -> None:
+    build(clone, 2)
+    check_out(laptop, 3)
+    assert "another checkout" in laptop.shoal("up --wait --no-build")
+    assert deployed(laptop, "web") == 2
+
+
+def test_local_node_behaves_like_compose(laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DeployTargetNode, "sees_project_files", lambda *_: True)
+    build(clone, 2)
+    laptop.write({"compose.yaml": COMPOSE.replace("db:1", "db:2")})
+    assert run(laptop) == (2, 2)
+    assert deployed(laptop, "db") == 2
+
+
+def test_build_and_run_work_with_an_older_manager(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image_builds, "find_outdated_manager", lambda *_: "node1")
+    build(laptop, 2)
+    assert run(laptop) == (2, 2)
