@@ -64,6 +64,7 @@ BENCHMARKS = (
     "deploy",
     "backend_release",
     "project_files",
+    "changed_file",
     "remote_up",
     "follow",
     "one_off",

@@ -28,8 +28,8 @@ UPLINK_RATE = 10e6 / 8  # bytes per second
 FILE_COUNTS = (5_000, 50_000)
 SMALL_UPLOAD_MB = 20
 LARGE_UPLOAD_MB = 800
-_MOUNT_MODES = ("ro", "rw")
-_DISK_SIZE = 8 << 30  # bytes; only what is used takes memory
+MOUNT_MODES = ("ro", "rw")
+DISK_SIZE = 8 << 30  # bytes; only what is used takes memory
 # Runs a command and prints its peak memory in KiB. A direct child of the benchmark would inherit the benchmark's peak.
 _PEAK_SCRIPT = """
 import os, sys
@@ -41,21 +41,21 @@ sys.exit(status != 0)
 
 def main() -> Iterator[BenchResult]:
     # Lab hosts have their own /dev/shm, which is where the clients keep their projects.
-    with lab(1, 0, new=True, disk=_DISK_SIZE) as cluster_lab, build_clients() as baseline:
+    with lab(1, 0, new=True, disk=DISK_SIZE) as cluster_lab, build_clients() as baseline:
         host = cluster_lab.hosts[0]
         deploy_baseline(host, baseline)
-        for mode in _MOUNT_MODES:
+        for mode in MOUNT_MODES:
             for count in FILE_COUNTS:
                 yield from measure_unchanged_up(host, baseline, count, mode)
         yield from _measure_upload_memory(host)
 
 
 def deploy_baseline(host: Host, baseline: BuildClients) -> None:
-    _write_compose_file(baseline, "baseline", [])
+    write_compose_file(baseline, "baseline", [])
     baseline.time_shoal(host.url, "up", "--wait")
 
 
-def _write_compose_file(client: BuildClients, stack: str, volumes: list[str]) -> None:
+def write_compose_file(client: BuildClients, stack: str, volumes: list[str]) -> None:
     service = {"image": IMAGE, "pull_policy": "never", "command": "sleep 3600", "stop_signal": "SIGKILL"}
     project = {"name": stack, "services": {"app": {**service, "volumes": volumes}}}
     (client.project_dir / "compose.yaml").write_text(json.dumps(project))
@@ -65,7 +65,7 @@ def measure_unchanged_up(host: Host, baseline: BuildClients, count: int, mode: s
     name = f"up_{count}_files_{mode}"
     with build_clients() as client:
         generate_files(client.project_dir, count)
-        _write_compose_file(client, name, [f"./node_modules:/files:{mode}"])
+        write_compose_file(client, name, [f"./node_modules:/files:{mode}"])
         client.time_shoal(host.url, "up", "--wait")
         listing = host.shoal("exec", f"{name}_app", "find", "/files", "-type", "f")
         if len(listing.splitlines()) != count:
@@ -114,7 +114,7 @@ def _peak_memory_mb(host: Host, megabytes: int) -> dict[str, float]:
         (client.project_dir / "assets").mkdir()
         with open(client.project_dir / "assets/video.bin", "wb") as file:
             file.writelines(os.urandom(1_000_000) for _ in range(megabytes))
-        _write_compose_file(client, f"upload{megabytes}", ["./assets:/assets:ro"])
+        write_compose_file(client, f"upload{megabytes}", ["./assets:/assets:ro"])
 
         for process in servers.values():
             (process / "clear_refs").write_text("5")  # resets the peak

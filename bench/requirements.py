@@ -14,7 +14,7 @@ _LAB_PROGRAMS = (*_NODE_PROGRAMS, "nft", "tc")
 _PROGRAMS_BY_BENCHMARK = {
     **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "stall", "mesh"), ()),
     **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
-    **dict.fromkeys(("reach", "changes", "project_files"), _LAB_PROGRAMS),
+    **dict.fromkeys(("reach", "changes", "project_files", "changed_file"), _LAB_PROGRAMS),
     "remote_up": (*_LAB_PROGRAMS, "ssh", "curl", "mkfs.ext4"),
     "follow": (*_LAB_PROGRAMS, "git", "curl", "ss"),
     "compose_import": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs"),

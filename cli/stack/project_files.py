@@ -113,7 +113,7 @@ class ProjectFileSender:
     def _upload(self, delivery: FileDelivery) -> None:
         shown = escape_control_chars(display_path(delivery.path))
         echo(f"Sending {shown} ({_describe_files(delivery)})", err=True)
-        query = {"tag": delivery.tag}
+        query = {"tag": delivery.tag, "deployed": delivery.deployed_image.rpartition(":")[2]}
 
         def show_progress(chunks: Iterable[bytes], total: int) -> Iterable[bytes]:
             return with_progress_bar(chunks, f"Sending {shown}", total)

@@ -86,12 +86,16 @@ def read_verified(path: str, entry: TreeEntry) -> Iterator[bytes]:
 
 
 def stream_tar(entries: Iterable[TreeEntry], read: Callable[[TreeEntry], Iterable[bytes]]) -> Iterator[bytes]:
+    yield from stream_tar_members(entries, read)
+    yield bytes(2 * tarfile.BLOCKSIZE)
+
+
+def stream_tar_members(entries: Iterable[TreeEntry], read: Callable[[TreeEntry], Iterable[bytes]]) -> Iterator[bytes]:
     for entry in entries:
         yield _encode_tar_header(entry)
         if entry.size:
             yield from read(entry)
             yield bytes(-entry.size % tarfile.BLOCKSIZE)
-    yield bytes(2 * tarfile.BLOCKSIZE)
 
 
 def _encode_tar_header(entry: TreeEntry) -> bytes:

@@ -6,7 +6,7 @@ import hashlib
 import os
 import stat
 import sys
-from collections.abc import Collection, Iterator, KeysView, Mapping
+from collections.abc import Callable, Collection, Iterator, KeysView, Mapping
 from typing import NamedTuple
 
 from common.fs.local_files import archive_permissions, open_scanned_file, stat_children, to_posix_path
@@ -192,8 +192,11 @@ class _Scanner:
                 digest.update(chunk)
         finally:
             os.close(descriptor)
-        kind = BINARY if b"\0" in head else TEXT
-        return kind, _permissions(status.st_mode), size, format_digest(digest)
+        return classify_content(head), _permissions(status.st_mode), size, format_digest(digest)
+
+
+def classify_content(first_chunk: bytes) -> str:
+    return BINARY if b"\0" in first_chunk else TEXT
 
 
 def _is_database_directory(names: KeysView[str]) -> bool:
@@ -270,12 +273,18 @@ def is_inside_any(name: str, roots: Collection[str]) -> bool:
 
 def encode_listing(listing: Listing) -> dict[str, FileEntry]:
     """Make a listing safe for JSON. File names need not be valid UTF-8, so each byte becomes one character."""
-    return {encode_name(name): entry._replace(content=encode_name(entry.content)) for name, entry in listing.items()}
+    return _convert_names(listing, encode_name)
 
 
 def decode_listing(encoded: Listing) -> dict[str, FileEntry]:
     """Reverse `encode_listing`. Raises ValueError."""
-    return {decode_name(name): entry._replace(content=decode_name(entry.content)) for name, entry in encoded.items()}
+    return _convert_names(encoded, decode_name)
+
+
+def _convert_names(listing: Listing, convert: Callable[[str], str]) -> dict[str, FileEntry]:
+    if all(name.isascii() and entry.content.isascii() for name, entry in listing.items()):
+        return dict(listing)  # the encoding does not change ASCII
+    return {convert(name): entry._replace(content=convert(entry.content)) for name, entry in listing.items()}
 
 
 def encode_name(text: str) -> str:

@@ -80,11 +80,17 @@ class MergePlan:
 
 
 def plan_checkout(
-    delivered: DeliveredFiles, current: CurrentFiles, project: Listing, manifest: FilesManifest, policy: str
+    delivered: DeliveredFiles,
+    current: CurrentFiles,
+    project: Listing,
+    manifest: FilesManifest,
+    policy: str,
+    *,
+    is_read_only: bool = False,
 ) -> MergePlan:
     """Plan the deploy of a checkout, which may lack untracked files or have its own versions of them."""
     planner = _MergePlanner(delivered, current, project, manifest, policy)
-    planner.keep_untracked_files()
+    planner.keep_untracked_files(is_read_only)
     plan = planner.plan()
     planner.compare_senders()
     return plan
@@ -115,12 +121,12 @@ class _MergePlanner:
         self._application_directories: dict[str, bool] = {}
         self._plan = MergePlan()
 
-    def keep_untracked_files(self) -> None:
-        """Keep the untracked files that the checkout lacks, unless `content: files` deletes them."""
+    def keep_untracked_files(self, is_read_only: bool) -> None:
+        """Keep the untracked files that the checkout lacks, unless it withdrew them from a read-only path or has `content: files`."""
         kept = []
         deleted = []
         for name in filter(self._is_unchanged_file, self._missing):
-            if self._is_deletable(name):
+            if self._is_deletable(name) or (is_read_only and self._is_withdrawn(name)):
                 deleted.append(name)
             else:
                 kept.append(name)
@@ -244,6 +250,22 @@ class _MergePlanner:
         # A clone lacks keys, dependencies and uploads altogether, but a build has its own version of `dist`.
         return root in self._changed_directories and not self._has_application_files(parent_name(name))
 
+    def _is_withdrawn(self, name: str) -> bool:
+        """Return whether this checkout delivered an untracked file, and has removed it since."""
+        if self._tracking.is_missing:
+            return False
+        root = self._status.rules.find_root(name)
+        if not (self._former_status.find_sender(name) and self._tracking.checkout):
+            return root in self._changed_directories  # versions before 0.4.0 identify no checkout
+        if self._is_from_other_checkout(name):
+            return False
+        if not root:
+            return True
+
+        # `git clean` removes all ignored files, including keys that the services still need.
+        directory = root if root in self._project else parent_name(root)
+        return directory in self._directories_with_ignored_files
+
     def _was_untracked(self, name: str) -> bool:
         """Return whether a delivered file that the checkout lacks was untracked, or has been ignored since."""
         if self._status.rules.find_root(name) and not self._former_status.rules.find_root(name):
@@ -285,6 +307,12 @@ class _MergePlanner:
     def _changed_directories(self) -> set[str]:
         new_files = (name for name in self._changed if self._has_new_content(name) and not is_placeholder(name))
         return {directory for name in new_files for directory in ancestors(name)}
+
+    @cached_property
+    def _directories_with_ignored_files(self) -> set[str]:
+        files = (name for name, entry in self._project.items() if entry.kind != DIRECTORY and not is_placeholder(name))
+        roots = {self._status.rules.find_root(name) for name in files if self._status.is_untracked(name)} - {""}
+        return {root if self._project[root].kind == DIRECTORY else parent_name(root) for root in roots}
 
     @cached_property
     def _updated_directories(self) -> set[str]:

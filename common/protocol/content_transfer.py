@@ -24,7 +24,9 @@ from common.fs.file_tree import CHUNK_SIZE, TreeEntry
 
 MISSING_CONTENT_PATH = "/shoal/v1/content/missing"
 RECOVER_CONTENT_PATH = "/shoal/v1/content/recover"  # searches `image`, and the stages of the service `stages`
-FILES_FROM_CONTENT_PATH = "/shoal/v1/content/files"  # stores the tree as the stack's files image `tag`
+FILES_FROM_CONTENT_PATH = (
+    "/shoal/v1/content/files"  # stores the tree as the stack's files image `tag`, which follows `deployed`
+)
 BUILD_FROM_CONTENT_PATH = "/shoal/v1/content/build"  # like POST /build; the body is record(Dockerfile) and a transfer
 
 # Each top-level directory of a build's tree is one context.

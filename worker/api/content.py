@@ -42,10 +42,12 @@ def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRo
         if not receiver.stack:
             raise InvalidArgument("missing required parameter 'stack'")
         reference = files.image_reference(receiver.stack, request.query.get("tag", ""))
+        deployed_tag = request.query.get("deployed")
+        deployed = files.image_reference(receiver.stack, deployed_tag) if deployed_tag else None
         files.manager.require_local_manager()
 
-        async with receiver.receive_as_archive(stream_request_body(request)) as archive:
-            await files.store(reference, archive)
+        async with receiver.receive_as_entries(stream_request_body(request)) as tree:
+            await files.store_tree(reference, tree, deployed)
         return http.json_response({"Image": str(reference)}, 201)
 
     return [

@@ -7,18 +7,24 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from common.errors import InvalidArgument
-from common.fs.file_tree import stream_tar
+from common.fs.file_tree import TreeEntry
 from common.protocol.content_transfer import batch_chunks
 from worker.builder.base import BuildContext
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.file_workers import HelperProcessPool
 from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob, RecoverContentJob
+
+
+@dataclass(frozen=True)
+class ReceivedTree:
+    entries: list[TreeEntry]
+    read_content: Callable[[TreeEntry], Iterator[bytes]]
 
 
 @dataclass(frozen=True)
@@ -47,17 +53,17 @@ class TreeReceiver:
         return bitmap
 
     @asynccontextmanager
-    async def receive_as_archive(self, transfer: AsyncIterator[bytes]) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Provide the tree as a tar archive."""
+    async def receive_as_entries(self, transfer: AsyncIterator[bytes]) -> AsyncIterator[ReceivedTree]:
         from worker.builder.files.content_store import ContentStore, check_space
 
         async with self._open_store() as directory:
             async with self.builder.helper_pool() as helpers:
                 await self._receive(helpers, directory, transfer)
             store = ContentStore(directory)
-            size = await asyncio.to_thread(lambda: sum(entry.size for entry in store.read_tree(self.name)))
+            entries = await asyncio.to_thread(lambda: [*store.read_tree(self.name)])
+            size = await asyncio.to_thread(lambda: sum(entry.size for entry in entries))
             check_space(size, self.builder.usable_disk_space())
-            yield read_in_thread(stream_tar(store.read_tree(self.name), store.read_content))
+            yield ReceivedTree(entries, store.read_content)
 
     @asynccontextmanager
     async def receive_as_directory(

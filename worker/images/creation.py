@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 
 from common.model.container import ContainerConfig
 from worker.host import host
@@ -27,12 +27,16 @@ async def import_tar(
     config: ContainerConfig,
     message: str,
     platform: tuple[str, str, str] | None,
+    base: Sequence[str],
 ) -> StoredImage:
-    """Create a single-layer image. `platform` is (os, architecture, variant), or None for the host's.
+    """Create an image with one layer on top of the chain IDs in `base`. `platform` is (os, architecture, variant), or None for the host's.
 
     Raises InvalidArgument if the body is not a tar archive.
     """
-    layer = await components.layers.create_from_tar(pins, "", body)
+    pins.add(*base)
+    layers = [components.layers.get(chain) for chain in base]
+    parent = base[-1] if base else ""
+    layers.append(await components.layers.create_from_tar(pins, parent, body))
     created = now()
     system, architecture, variant = platform or ("linux", host.architecture(), "")
     image = ImageConfig(
@@ -41,11 +45,11 @@ async def import_tar(
         variant=variant,
         created=created,
         config=config,
-        rootfs=RootFS(diff_ids=[layer.diff_id]),
-        history=[ImageHistoryEntry(created=created, comment=message)],
+        rootfs=RootFS(diff_ids=[layer.diff_id for layer in layers]),
+        history=[ImageHistoryEntry(created=created, comment=message) for _ in layers],
         comment=message,
     )
-    return await components.add_image(pins, encode_image_config(image), [layer])
+    return await components.add_image(pins, encode_image_config(image), layers)
 
 
 async def commit_container(

@@ -203,10 +203,17 @@ class LocalImageStore:
         message: str = "",
         platform: tuple[str, str, str] | None = None,
         collectible: bool = False,
+        base: Sequence[str] = (),
     ) -> Image:
         with self.components.pins.pin_scope() as pins:
             stored = await creation.import_tar(
-                self.components, pins, body, config=config or ContainerConfig(), message=message, platform=platform
+                self.components,
+                pins,
+                body,
+                config=config or ContainerConfig(),
+                message=message,
+                platform=platform,
+                base=base,
             )
             if reference:
                 self.tag(stored, reference, collectible=collectible)

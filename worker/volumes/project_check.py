@@ -27,6 +27,7 @@ from common.projectfiles.manifest import FilesManifest, FileTracking
 from common.projectfiles.merge import DeliveredFiles, plan_checkout
 from common.protocol.project_files_api import CheckFilesRequest, CheckFilesResponse
 from worker.runtime.syscalls import open_directory
+from worker.volumes.project_index import list_image
 from worker.volumes.project_record import read_record
 from worker.volumes.project_tree import ProjectTree, read_manifest, scan_image
 
@@ -43,7 +44,7 @@ def check_volume(volume: Path, request: CheckFilesRequest) -> CheckFilesResponse
 
 def check_image(image_root: Path, request: CheckFilesRequest) -> CheckFilesResponse:
     """Compare with the deployed image of a path that has no volume. Its untracked files must be carried into the next image."""
-    deployed = scan_image(image_root)
+    deployed = list_image(image_root)
     project = _decode_files(request)
     with open_directory(image_root) as root:
         response = _compare(
@@ -94,7 +95,14 @@ def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: Ch
     except msgspec.MsgspecError as error:
         raise ValueError(f"invalid manifest: {error}") from None
     tree = ProjectTree(root)
-    plan = plan_checkout(delivered, tree, project, manifest._replace(tracking=tracking), request.policy)
+    plan = plan_checkout(
+        delivered,
+        tree,
+        project,
+        manifest._replace(tracking=tracking),
+        request.policy,
+        is_read_only=not request.has_volume,
+    )
     return CheckFilesResponse(
         is_complete=True,
         is_unchanged=not (plan.writes or plan.removals or plan.conflicts or plan.equal or plan.unrecorded),

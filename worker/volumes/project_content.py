@@ -27,6 +27,7 @@ from common.projectfiles.listing import (
 from common.projectfiles.manifest import FilesManifest
 from common.projectfiles.merge import DeliveredFiles, MergePlan, plan_merge
 from worker.runtime.syscalls import lstat_without_symlinks, open_directory, open_regular_file_in_root, syncfs
+from worker.volumes.project_index import list_image
 from worker.volumes.project_record import (
     JOURNAL_NAME,
     STAGING_NAME,
@@ -43,7 +44,6 @@ from worker.volumes.project_tree import (
     open_parent,
     open_subdirectory,
     read_manifest,
-    scan_image,
 )
 
 # Images that start as root often switch to another user without changing the owner of their data directory.
@@ -69,7 +69,7 @@ def deliver_files(volume: Path, image: str, image_root: Path, policy: str, write
 
     `writer` is the container's user, or ROOT for a read-only mount.
     """
-    project = scan_image(image_root)
+    project = list_image(image_root)
     with open_directory(volume) as root, open_directory(image_root) as source:
         _clear_staging(root)
         record = read_record(root)

@@ -202,6 +202,7 @@ import worker.storage.replication.replica_store
 import worker.storage.replication.steps
 import worker.volumes.base
 import worker.volumes.epoch_record
+import worker.volumes.project_index
 import worker.volumes.project_record
 
 
@@ -380,6 +381,7 @@ FILES: dict[str, Any] = {
     "layer record file": worker.images.layers.Layer,
     "root file system record file": worker.images.rootfs.RootfsRecord,
     "volume record file": worker.volumes.base.VolumeInfo,
+    "project files index entry": worker.volumes.project_index.IndexedFile,
     "project files delivery journal": worker.volumes.project_record.DeliveryJournal,
     "project files delivery record": worker.volumes.project_record.StoredDeliveryRecord,
     "volume placement file": worker.volumes.epoch_record.VolumeEpochRecord,

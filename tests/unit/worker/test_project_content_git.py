@@ -278,6 +278,53 @@ def test_a_read_only_directory_keeps_its_upload_through_an_upgrade_and_its_remov
     assert volume.files() == {"upload": "real"}
 
 
+def make_read_only(volume, *ignored: str) -> None:
+    volume.is_read_only = True
+    volume.paths = volume.paths._replace(volumes=[])
+    volume.ignore(*ignored)
+    volume.commit()
+
+
+@pytest.mark.parametrize("pattern", ["dist/", "app/dist/*", "*.html", "unrelated"])
+def test_read_only_path_loses_the_files_that_its_checkout_withdrew(volume, pattern):
+    make_read_only(volume, pattern)
+    write_files(volume.checkout, {"dist/index.html": "1", "dist/withdrawn.html": "1"})
+    volume.up()
+    (volume.checkout / "dist/withdrawn.html").unlink()
+    assert "withdrawn.html" in volume.up()
+    assert volume.files() == {"main": "1", "dist/index.html": "1"}
+
+
+def test_read_only_path_keeps_the_files_of_another_checkout(volume):
+    make_read_only(volume, "uploads/")
+    write_files(volume.checkout, {"uploads/real": "1"})
+    volume.up()
+    volume.clone()
+    for version in "12":
+        write_files(volume.checkout, {"uploads/test": version})
+        volume.up()
+    assert volume.files() == {"main": "1", "uploads/real": "1", "uploads/test": "2"}
+
+
+def test_read_only_path_keeps_its_key_after_git_clean_and_a_build(volume):
+    make_read_only(volume, "*.pem", "dist/")
+    write_files(volume.checkout, {"key.pem": "1", "dist/old": "1"})
+    volume.up()
+    volume.git("clean", "-fdx")
+    write_files(volume.checkout, {"dist/new": "1"})
+    volume.up()
+    assert volume.files() == {"main": "1", "key.pem": "1", "dist/new": "1"}
+
+
+def test_rebuilt_read_only_directory_loses_the_files_from_before_an_upgrade(volume):
+    make_read_only(volume, "dist/")
+    write_files(volume.checkout, {"dist/old": "1"})
+    deploy_without_tracking(volume)
+    (volume.checkout / "dist/old").rename(volume.checkout / "dist/new")
+    volume.up()
+    assert volume.files() == {"main": "1", "dist/new": "1"}
+
+
 def test_lfs_pointer_is_reported_without_stopping_a_script(volume):
     write_files(
         volume.checkout, {"logo": f"version https://git-lfs.github.com/spec/v1\noid sha256:{'a' * 64}\nsize 9\n"}

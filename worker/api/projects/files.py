@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,13 +28,14 @@ from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.remote_post import post_to_node
-from worker.builder.content import read_in_thread
+from worker.builder.content import ReceivedTree, read_in_thread
 from worker.images.distribution.credentials import ANONYMOUS
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 from worker.membership.manager_api import LocalManagerClient
 from worker.volumes.local import LocalVolumeStore
 from worker.volumes.project_check import check_image, check_volume, stream_combined_image
+from worker.volumes.project_index import CHANGES_NAME, INDEX_NAME, select_changed_entries, stream_indexed_layer
 
 DIRECTORY_LOOKUP_TIMEOUT = 5.0  # seconds per node
 
@@ -62,12 +63,35 @@ class ProjectFileStore:
             raise InvalidArgument(f"invalid tag {tag!r}")
         return reference
 
-    async def store(self, reference: ImageReference, archive: AsyncIterator[bytes]) -> None:
+    async def store(self, reference: ImageReference, archive: AsyncIterator[bytes], base: Sequence[str] = ()) -> None:
         """Create an image from a tar archive and push it. Both copies are collected when no revision needs them."""
-        await self.images.import_tar(archive, reference=reference, message="project files", collectible=True)
+        await self.images.import_tar(archive, reference=reference, message="project files", collectible=True, base=base)
         async with aclosing(self.distribution.push(reference, ANONYMOUS, collectible=True)) as messages:
             async for _ in messages:
                 pass
+
+    async def store_tree(self, reference: ImageReference, tree: ReceivedTree, deployed: ImageReference | None) -> None:
+        if deployed and await self._store_changes(reference, tree, deployed):
+            return
+        layer = stream_indexed_layer(tree.entries, tree.read_content, INDEX_NAME)
+        await self.store(reference, read_in_thread(layer))
+
+    async def _store_changes(self, reference: ImageReference, tree: ReceivedTree, deployed: ImageReference) -> bool:
+        """Store the tree on top of the deployed image's first layer. Return False if this node lacks it, or it differs too much."""
+        try:
+            image = self.images.find(str(deployed))
+        except NotFound:
+            return False
+
+        async with self.images.mount_image(
+            image.id
+        ) as image_root:  # the mount also keeps the layer from being collected
+            changed = await asyncio.to_thread(select_changed_entries, image_root, tree.entries)
+            if not changed:
+                return False
+            layer = stream_indexed_layer(changed, tree.read_content, CHANGES_NAME)
+            await self.store(reference, read_in_thread(layer), base=image.chains[:1])
+        return True
 
     async def combine(self, stack: str, *, tag: str, deployed: str, uploaded: str) -> None:
         """Store the image `uploaded` as `tag`, with the files that it keeps from `deployed`."""
