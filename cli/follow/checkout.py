@@ -13,7 +13,7 @@ from cli.compose.find import ComposeProject
 from cli.credentials import CredentialStore
 from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
-from cli.follow.project import find_followed_name, load_followed_project
+from cli.follow.project import describe_followed_files, find_followed_name, load_followed_project
 from cli.stack.build_flags import BuildFlags
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import format_deploy_plan, print_plan_notes
@@ -31,7 +31,10 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
     events = EventWriter(out)
     try:
         with redirect_stdout(events), redirect_stderr(events):
-            if job.get("finds_name"):
+            if job.get("finds_files"):
+                stored = require_stored_variables(client, job["stack"])
+                events.send(describe_followed_files(job, stored, DeployTargetNode(client)))
+            elif job.get("finds_name"):
                 events.send({"ProjectName": find_followed_name(job)})
             else:
                 _deploy(client, job, events)
@@ -47,7 +50,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
 
     node = DeployTargetNode(client)
     root = Path.cwd()
-    project = load_followed_project(job, stored, node.fetch_stack_summary(job["stack"]))
+    project = load_followed_project(job, stored, node)
     project = project._replace(is_followed=True)
     print(f"Stack {project.name} from {', '.join(project.files.names)}")
     warn_about_env_files(project)

@@ -7,8 +7,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.api.errors import CliError
-from cli.compose.find import BASE_FILE_NAMES, ComposeProject, ComposeProjectOptions, ProjectLoader
+from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES, ComposeProject, ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
+from cli.stack.node import DeployTargetNode
+from cli.stack.request import stack_api_path
 from common.compose.variables import DOTENV, StoredVariables, project_variables, stored_compose_files
 from common.composefile.load import sanitize_project_name
 from common.protocol.checkout_job import CheckoutJob
@@ -23,32 +25,59 @@ def find_followed_name(job: CheckoutJob) -> str:
     return job["stack"] if name == checkout_name else name
 
 
-def load_followed_project(job: CheckoutJob, stored: StoredVariables, deployed: Mapping[str, Any]) -> ComposeProject:
-    """Load the checkout in the working directory. `deployed` is the stack's summary. Raises CliError."""
+def describe_followed_files(job: CheckoutJob, stored: StoredVariables, node: DeployTargetNode) -> dict[str, Any]:
+    """Return the BuildEvent that lists the compose files, with the override file if the stack does not use it yet."""
+    options = _choose_files(job, stored, node)
+    names = [name for name in _create_loader(options, stored).find_files().names if name != DOTENV]
+
+    is_chosen = options.files or stored_compose_files(project_variables(stored.values))
+    deployed = _list_deployed_files(node.fetch_stack_summary(job["stack"]))
+    overrides = [name for name in names if name in OVERRIDE_FILE_NAMES and name not in deployed and not is_chosen]
+    return {"Files": names, "NewOverrideFile": "".join(overrides[:1])}
+
+
+def load_followed_project(job: CheckoutJob, stored: StoredVariables, node: DeployTargetNode) -> ComposeProject:
+    """Load the checkout in the working directory. Raises CliError."""
+    options = _choose_files(job, stored, node)
+    project = _create_loader(options, stored).load()
+    return project._replace(files_source="--path") if options.files else project
+
+
+def _create_loader(options: ComposeProjectOptions, stored: StoredVariables) -> ProjectLoader:
+    return ProjectLoader(options, shell={}).with_stored(stored)
+
+
+def _choose_files(job: CheckoutJob, stored: StoredVariables, node: DeployTargetNode) -> ComposeProjectOptions:
     options = _enter_project(job)._replace(name=job["stack"], commit=job["source"]["Commit"])
-
-    def create_loader(*files: str) -> ProjectLoader:
-        return ProjectLoader(options._replace(files=files), shell={}).with_stored(stored)
-
-    default = create_loader()
     listed = stored_compose_files(project_variables(stored.values))
     if options.files:
         path = os.path.abspath(options.files[0])
-        if any(path.endswith(os.sep + os.path.normpath(name)) for name in listed):
-            return default.load()
+        is_listed = any(path.endswith(os.sep + os.path.normpath(name)) for name in listed)
+        if is_listed and (len(listed) == 1 or not _has_overridden_stored_files(node, job["stack"], path)):
+            return options._replace(files=())
         if listed:
             echo(f"WARNING: --path {job['path']} overrides the stored COMPOSE_FILE", err=True)
-        return create_loader(*options.files).load()._replace(files_source="--path")
+        return options
 
-    if not listed and (base := _find_sole_deployed_file(deployed)):
-        skipped = [name for name in default.find_files().names if name not in (base, DOTENV)]
+    if not listed and (base := _find_sole_deployed_file(node.fetch_stack_summary(job["stack"]))):
+        skipped = [name for name in _create_loader(options, stored).find_files().names if name not in (base, DOTENV)]
         if skipped:
             echo(
                 f"Skipping {', '.join(skipped)}, which the last deploy did not use: store COMPOSE_FILE to add files",
                 err=True,
             )
-            return create_loader(base).load()._replace(files_source="--path")
-    return default.load()
+            return options._replace(files=[base])
+    return options
+
+
+def _has_overridden_stored_files(node: DeployTargetNode, stack: str, path: str) -> bool:
+    """Return whether the last commit used `path` alone despite today's COMPOSE_FILE, as in a follow that 0.3.0 started."""
+    deployed = node.fetch_stack_summary(stack)
+    directory = (deployed.get("Origin") or {}).get("Directory", "")
+    if {os.path.join(directory, name) for name in _list_deployed_files(deployed)} != {path}:
+        return False
+    variables = node.client.get(stack_api_path(stack, "variables"))
+    return not any(variable["Unapplied"] for variable in variables if variable["Name"] == "COMPOSE_FILE")
 
 
 def _enter_project(job: CheckoutJob) -> ComposeProjectOptions:
@@ -69,6 +98,11 @@ def _find_sole_deployed_file(deployed: Mapping[str, Any]) -> str:
     """Return the default file if the stack was deployed from it alone. No user is there to confirm a development override."""
     if not deployed.get("Revision"):
         return ""
-    origin = deployed.get("Origin") or {}
-    files = {*origin.get("Files", ())} - {*(origin.get("EnvFiles") or ()), DOTENV}
+    files = _list_deployed_files(deployed)
     return next(filter(os.path.isfile, BASE_FILE_NAMES), "") if files <= {*BASE_FILE_NAMES} else ""
+
+
+def _list_deployed_files(deployed: Mapping[str, Any]) -> set[str]:
+    """Return the compose files in a stack's summary."""
+    origin = deployed.get("Origin") or {}
+    return {*origin.get("Files", ())} - {*(origin.get("EnvFiles") or ()), DOTENV}

@@ -22,3 +22,4 @@ class CheckoutJob(TypedDict):
     source: dict[str, Any]  # the JSON form of a RevisionSource
     credentials: dict[str, dict[str, str]]  # by registry
     finds_name: NotRequired[bool]  # only report the project's name
+    finds_files: NotRequired[bool]  # report its compose files instead

@@ -30,7 +30,7 @@ class PollRepositoryResponse(Spec, frozen=True, kw_only=True):
 class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     """Requests one attempt of a build, with the permissions of `caller`. `credentials` is an X-Registry-Config header.
 
-    With `finds_name`, the daemon only reports the name of the project.
+    With `finds_name`, the daemon only reports the name of the project, or its compose files if `finds_files` is set too.
     """
 
     repository: PollRepositoryRequest
@@ -38,6 +38,7 @@ class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     caller: Caller
     credentials: str = ""
     finds_name: bool = False
+    finds_files: bool = False
 
 
 class BuildEvent(Spec, frozen=True, kw_only=True):
@@ -48,4 +49,6 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     builds_images: bool = False
     keeps_checkout: bool = False  # for the daemon
     project_name: str = ""
+    files: list[str] = []
+    new_override_file: str = ""  # one of `files`
     error: str = ""

@@ -108,6 +108,7 @@ class CommitDeploy:
             path=follow.path,
             explicit_path=follow.explicit_path,
             finds_name=self.request.finds_name,
+            finds_files=self.request.finds_files,
             attempt=self.request.attempt,
             source=msgspec.to_builtins(checkout.source),
             credentials=parse_base64_json_header(self.request.credentials, dict[str, dict[str, str]]),

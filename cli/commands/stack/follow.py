@@ -12,10 +12,12 @@ from cli.api.errors import ApiError, CliError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import stack_name
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
+from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
 from cli.session import CliSession
+from cli.show.prompt import confirm, is_interactive
 from cli.stack.request import stack_api_path
 from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
@@ -117,8 +119,34 @@ def follow(
     if user or timeout is not None:
         _check_builds_supported(session.client, name)
     request = _fetch_kept_settings(session.client, name, repository) | request
+    files = _confirm_files(session.client, name, request)
     session.client.post(stack_api_path(name, "follow"), request, headers)
     print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
+    if files:
+        echo(f"Compose files: {', '.join(files)}")
+
+
+def _confirm_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) -> list[str]:
+    """Return the files that the next commit uses, if they are known. Raises SilentExit if the user declines an override file."""
+    try:
+        found = client.post(stack_api_path(stack, "follow/name"), request, files=True)
+    except ApiError as error:
+        # A repository can be followed before its first commit. The other statuses come from older managers, or recur.
+        if error.status == 400:
+            echo(f"WARNING: cannot list the compose files: {error.message}", err=True)
+        return []
+
+    files: list[str] = found.get("Files", [])  # 0.4.0 returns only a name
+    if override := found.get("NewOverrideFile"):
+        warning = (
+            f"Stack {stack} will also use {override}, which often holds development settings. "
+            f"To deploy without it, pass the path of {files[0]} as --path."
+        )
+        if is_interactive():
+            confirm(False, warning, "Nothing was changed.")
+        else:
+            echo(f"WARNING: {warning}", err=True)
+    return files
 
 
 def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, Any]) -> str:
