@@ -10,6 +10,7 @@ from contextlib import suppress
 import structlog
 from structlog.typing import EventDict, WrappedLogger
 
+from common.container_output import omit_container_output
 from common.masking import mask_nested_credentials
 
 _default_fields: dict[str, str] = {}  # added to every log line
@@ -37,7 +38,13 @@ def _add_default_fields(_logger: WrappedLogger, _name: str, event: EventDict) ->
 
 
 def _mask_event(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
-    return {key: mask_nested_credentials(value) for key, value in event.items()}
+    return {key: _mask_value(value) for key, value in event.items()}
+
+
+def _mask_value(value: object) -> object:
+    if isinstance(value, str):
+        value = omit_container_output(value)
+    return mask_nested_credentials(value)
 
 
 def _should_log(record: logging.LogRecord) -> bool:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.auth import caller
+from common.container_output import omit_container_output
 from common.errors import Forbidden, NotFound
 from common.model import Stack
 from common.model.feature_gates import STACK_BUILDS
@@ -103,7 +104,7 @@ def _build_json(stack: Stack, build: StackBuild) -> dict[str, Any]:
         "Source": build.source,
         "Status": build.status,
         "Outcome": deploy.status,
-        "Error": deploy.revision.error if deploy.revision else build.error,
+        "Error": omit_container_output(deploy.revision.error) if deploy.revision else build.error,
         "Revision": build.revision,
         "Attempts": build.attempts,
         "QueuedAt": build.queued_at,

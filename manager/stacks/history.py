@@ -6,7 +6,9 @@ import asyncio
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
+from common.container_output import omit_container_output
 from common.model import Revision, Stack
 from manager.stacks.deploy_history import list_deploys
 from manager.stacks.revision_changes import describe_revision_changes
@@ -19,7 +21,7 @@ async def build_stack_history(view: StoreView, stack: Stack, *, with_projects: b
 
     `Changes` is None if the preceding revision is no longer retained.
     """
-    messages = [describe_revision(view, revision) for revision in stack.revisions]
+    messages = [omit_container_output(describe_revision(view, revision)) for revision in stack.revisions]
     changes = await asyncio.to_thread(_describe_changes, stack.revisions)
     omitted = ("Error",) if with_projects else ("Error", "Project")
     return [
@@ -62,7 +64,7 @@ def _describe_changes(revisions: list[Revision]) -> list[list[str] | None]:
 
 def _fields_json(revision: Revision, omitted: tuple[str, ...]) -> dict[str, Any]:
     """Return the revision's JSON fields without copying its project, which can be large."""
-    fields = msgspec.to_builtins(msgspec.structs.replace(revision, project={}, templates=b"")) | {
-        "Project": revision.project
-    }
+    progress = {key: replace(each, error=omit_container_output(each.error)) for key, each in revision.progress.items()}
+    fields = msgspec.to_builtins(replace(revision, project={}, templates=b"", progress=progress))
+    fields["Project"] = revision.project
     return {name: value for name, value in fields.items() if name not in omitted}

@@ -131,7 +131,11 @@ def test_overview_and_stack_show_which_revision_failed(page: Page, shoald: Daemo
         button(page, "Deploy orders").click()
         open_route(page, "")
         newest = page.get_by_role("region", name="Recent deploys").get_by_role("listitem").first
-        expect(newest).to_contain_text(f"orders_web: exit 1: {cause}" if text == crashing else "orders #2succeeded")
+        if text == crashing:
+            expect(newest).to_contain_text("orders_web: exit 1: [output omitted]")
+            expect(page.get_by_role("main")).to_contain_text(cause)
+        else:
+            expect(newest).to_contain_text("orders #2succeeded")
     expect(page.get_by_role("table", name="Stacks")).to_contain_text("127.0.0.1:5432:5432/tcp")
     open_route(page, "stacks/orders/deploys")
     revisions = page.get_by_role("list", name="Deploys").get_by_role("listitem")
@@ -140,6 +144,20 @@ def test_overview_and_stack_show_which_revision_failed(page: Page, shoald: Daemo
     expect(revisions.last.get_by_role("button")).to_have_text("Retry")
     history = shoald.shoal("stack", "history", "--format", "{{.Status}}: {{.Changes}}", "orders").stdout
     assert history.splitlines() == ["succeeded: web: command, ports", "failed: added service web"]
+
+
+def test_maintenance_is_switched_on_the_service_page(page: Page, shoald: Daemon) -> None:
+    id = shoald.shoal("service", "create", "-d", "--name=closed", "--replicas=0", "--web=closed.internal:80", "busybox")
+    try:
+        open_route(page, f"services/{id.stdout.strip()}")
+        button(page, "Maintenance").click()
+        button(page, "Turn on").click()
+        expect(button(page, "End maintenance")).to_be_visible()
+        assert shoald.call_api("/services/closed")["Maintenance"]
+        button(page, "End maintenance").click()
+        expect(button(page, "Maintenance")).to_be_visible()
+    finally:
+        shoald.shoal("service", "rm", "closed")
 
 
 def test_draft_survives_navigation(page: Page) -> None:

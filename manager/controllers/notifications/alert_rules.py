@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from common.container_output import omit_container_output
+from common.masking import mask_credentials
 from common.model import Alert, Node, Service, Stack
 from common.model.stack import REACHED_STATES, SUCCEEDED
 from common.text.commits import format_commit
@@ -72,9 +74,13 @@ def _build_alert(finding: Finding) -> Alert:
         subject=subject,
         stack=finding.stack,
         level=finding.level,
-        text=text[:_MAX_TEXT_LENGTH],
+        text=_remove_credentials(text)[:_MAX_TEXT_LENGTH],
         next=finding.remedy,
     )
+
+
+def _remove_credentials(text: str) -> str:
+    return mask_credentials(omit_container_output(text))
 
 
 def _describe_sync_resolution(view: StoreView, alert: Alert) -> str:
@@ -95,7 +101,7 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
     `reporting` holds the names of the nodes that have reported their findings.
     """
     if alert.subject.endswith(_LABEL_SUFFIXES):
-        return f"resolved: {alert.text}"
+        return f"resolved: {_remove_credentials(alert.text)}"  # an earlier release may have stored it
     if alert.topic == DEPLOYS and alert.subject.startswith(STACK_ALERT_PREFIX):
         return _describe_sync_resolution(view, alert)
     if alert.topic in SERVICE_TOPICS:
