@@ -23,11 +23,20 @@ from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
 from manager.state.specs import is_trying_rotated_values
-from manager.state.stable_version import is_unproven, rollback_spec, with_restored_version, with_rollback_fallback
+from manager.state.stable_version import (
+    has_running_task_of,
+    is_unproven,
+    rollback_spec,
+    with_restored_version,
+    with_rollback_fallback,
+)
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_rollback
 
 KeepValues = Callable[[StoreView, Service, ServiceSpec], ServiceSpec]
+_VALUES_NOT_APPLIED = (
+    "; the stable version keeps running, so its changed variables or secrets are not applied: see `shoal env ls`"
+)
 
 
 class UpdateFailure(NamedTuple):
@@ -56,7 +65,7 @@ def roll_back_service(
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
     If one of those cannot return, the files are restored only for a service that serves requests.
     `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
-    the fallback until the rollback completes.
+    the fallback until the rollback completes. After a `failure`, a target that still has a running task is restored exactly.
     """
     return _RollbackPlanner(view, service, failure, keep_values).plan()
 
@@ -94,6 +103,9 @@ class _RollbackPlanner:
         if target is None:
             raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
         rotated = self._with_rotated_values(service, target)
+        if rotated != target and self._failure and has_running_task_of(self._view, service, target):
+            rotated = target  # the earlier code could pass its checks with newer values that it cannot use
+            cause = cause._replace(message=cause.message + _VALUES_NOT_APPLIED)
 
         # With more permissions than the update had, a deploy user could restore an admin's spec by making an update fail.
         identity = _update_author(self._view, service) if self._failure else caller.current_caller()

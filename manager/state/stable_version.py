@@ -22,8 +22,15 @@ from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_can
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
-from manager.state.slots import awaits_dependencies, desired_replicas, is_job, should_task_run
-from manager.state.specs import changes_target_port, force_new_version, is_version_outdated
+from manager.state.slots import awaits_dependencies, desired_replicas, is_job, is_on_lost_node, should_task_run
+from manager.state.specs import (
+    changes_target_port,
+    force_new_version,
+    is_same_task_template,
+    is_version_outdated,
+    task_template_at_version,
+    without_placement,
+)
 from manager.state.task_condition import slow_start_deadline
 from manager.store.base import StoreView
 from manager.store.indices import port_key
@@ -93,6 +100,15 @@ def rollback_spec(service: Service) -> ServiceSpec | None:
     if service.canary_state is None or service.previous_spec is None:
         return service.previous_spec
     return replace(service.previous_spec, mode=service.spec.mode)
+
+
+def has_running_task_of(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
+    """Return whether a task runs the service's earlier `spec`, and has not been told to stop."""
+    live = filter(should_task_run, view.find(Task, "service", service.id))
+    running = (task for task in live if task.status.state is TaskState.RUNNING and not is_on_lost_node(view, task))
+    versions = {task.spec_version.index for task in running}
+    templates = (without_placement(task_template_at_version(service, version)) for version in versions)
+    return any(is_same_task_template(each, without_placement(spec.task_template)) for each in templates)
 
 
 def _find_approved_version(view: StoreView, service: Service) -> int | None:

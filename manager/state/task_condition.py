@@ -7,7 +7,7 @@ Compose, because killing a migration or a data conversion does more harm than wa
     unhealthy, and does not listen      is left alone until the deadline
     unhealthy, but listens              fails, unless it writes to a volume: it may be loading data
     exits                               is retried under its restart policy, and fails at MAX_CONSECUTIVE_EXITS
-    exits while a dependency starts     is retried
+    exits while a dependency starts     is retried, unless the dependency crashes too
     exits while its whole stack starts  is retried, because not every dependency is declared
 """
 
@@ -122,17 +122,67 @@ def _is_exit_retried(view: StoreView, service: Service, task: Task, started_at: 
         return False
     if task.status.state is TaskState.REJECTED or not may_restart(service, task):
         return False
-    if started_at and view.now < started_at + STACK_STARTUP_TIME:
-        return True
-    if task.consecutive_restarts + 1 < MAX_CONSECUTIVE_EXITS:
+    grace_end = started_at + STACK_STARTUP_TIME if started_at else EPOCH
+    if view.now < grace_end or not _has_used_its_tries(task):
         return True
 
     started_at = started_at or (service.update_status and service.update_status.started_at) or EPOCH
     if task.created_at - started_at >= timedelta_from_ns(service_policy(service).ready_timeout):
         return False
-    deployed_at = (service.fallback and service.fallback.since) or started_at
-    dependencies = _find_dependencies(view, service)
-    return any(_was_starting(view, other, service, task, deployed_at) for other in dependencies)
+    return _ExcuseSearch(view, service, started_at, grace_end).is_excused(service, task)
+
+
+def _has_used_its_tries(exited: Task) -> bool:
+    return exited.consecutive_restarts + 1 >= MAX_CONSECUTIVE_EXITS
+
+
+class _ExcuseSearch:
+    """Looks for a starting dependency that explains the exits of `service`, whose update or rollback began at `started_at`.
+
+    A dependency that keeps exiting after `grace_end` counts only if it is itself waiting for a third service.
+    """
+
+    def __init__(self, view: StoreView, service: Service, started_at: datetime, grace_end: datetime) -> None:
+        self._view = view
+        self._started_at = started_at
+        self._grace_end = grace_end
+        self._deployed_at = (service.fallback and service.fallback.since) or started_at
+        self._is_last_resort = is_rolling_back(service) and service.fallback is None
+        self._crashing: set[str] = set()
+
+    def is_excused(self, service: Service, exited: Task) -> bool:
+        self._crashing.add(service.id)
+        dependencies = _find_dependencies(self._view, service)
+        starting = (
+            each for each in dependencies if _was_starting(self._view, each, service, exited, self._deployed_at)
+        )
+        return not all(map(self._is_crashing, starting))
+
+    def _is_crashing(self, dependency: Service) -> bool:
+        if dependency.id in self._crashing:
+            return True
+        if self._has_failed_meanwhile(dependency) and not self._is_last_resort:
+            return True  # the start of its restored version must not delay this service's rollback
+        exited = _find_latest_exit(self._view, dependency)
+        if exited is None or not _has_used_its_tries(exited) or exited.status.timestamp < self._grace_end:
+            return False
+        return not self.is_excused(dependency, exited)
+
+    def _has_failed_meanwhile(self, dependency: Service) -> bool:
+        status = dependency.update_status
+        if status is None or not status.state.startswith("rollback") or not status.reason.task_id:
+            return False
+        return (status.started_at or EPOCH) > self._started_at
+
+
+def _find_latest_exit(view: StoreView, service: Service) -> Task | None:
+    """Return the current version's newest task if it has exited, or else the task whose exit it has followed."""
+    phases = ("pending", "starting", "running", "unhealthy", "failed", "complete")
+    latest = filter(None, (next(tasks_in_phase(view, service, phase), None) for phase in phases))
+    newest = max(latest, key=lambda task: task.created_at, default=None)
+    if newest is None or newest.status.state in EXITED_STATES:
+        return newest
+    return find_previous_task(view, newest) if newest.consecutive_restarts else None
 
 
 def _is_update_outage(view: StoreView, service: Service) -> bool:

@@ -1,4 +1,4 @@
-"""Checks that no rollback of code restores a value that was rotated later."""
+"""Checks that no rollback of code restores a value that was rotated later, or replaces a working task to apply it."""
 
 from tests.simulation.sequences.checks import RECOVERY_TIME, container_of, role_of
 from tests.simulation.sequences.invariants import require
@@ -22,6 +22,8 @@ class RotationSteps:
         earlier = user.file.container("web")
         number = user.checks.revisions()[-1]["Number"]
 
+        serving = self._site_tasks()
+
         user.do_edit("release", "next")
         if during == "failure":
             user.do_edit("fault", "web-crash")
@@ -32,12 +34,29 @@ class RotationSteps:
             user.do_up()
         user.shoal("env", "set", f"STORED=rotated{value}", "--apply")
 
-        if during != "failure":
+        if during == "failure":
+            self._apply_to_remaining_tasks(serving)
+        else:
             rejection = ("service", "rollback", f"{earlier.stack}_{earlier.name}")
             result = user.shoal(*(rejection if during == "canary" else ("rollback", "--to", str(number))))
             require(user.is_acceptable(result), "rollback-succeeds", result.output)
             user.do_approve()
         self._check_site(earlier.release, f"STORED=rotated{value}")
+
+    def _site_tasks(self) -> set[str]:
+        return {task["ID"] for task in self._user.checks.running_tasks() if role_of(task["Spec"]) == "web"}
+
+    def _apply_to_remaining_tasks(self, before: set[str]) -> None:
+        """A task that has outlived the failed update keeps its value, which must be reported, until the user applies the new one."""
+        user = self._user
+        self._target.wait(30)
+        if before.isdisjoint(self._site_tasks()):
+            return
+        listing = user.shoal("env", "ls").output
+        require("STORED" in listing.partition("Not applied yet")[2], "rollback-keeps-rotation", listing)
+        result = user.shoal("env", "apply")
+        require(user.is_acceptable(result), "apply-succeeds", result.output)
+        user.do_approve()
 
     def _check_site(self, release: str, entry: str) -> None:
         checks = self._user.checks
