@@ -14,7 +14,7 @@ from bench.replicated_volume import count_cpu_seconds
 from examples.lab.host import Host
 from tests.harness.lab import lab
 
-ROUNDS = 3
+ROUNDS = 5
 FILE_COUNT = 20_000
 _CHANGED_FILE = "package-0/lib0/module-0.js"
 

@@ -114,6 +114,7 @@ class _Shape(NamedTuple):
     struct: type | None
     value: Any  # of a map
     int_range: range
+    is_named_tuple: bool
 
 
 @cache
@@ -122,7 +123,8 @@ def _shape(kind: Any) -> _Shape:
     arguments = {get_origin(option): get_args(option) for option in options}
     struct = next((o for o in options if isinstance(o, type) and issubclass(o, msgspec.Struct)), None)
     int_range = arguments[Annotated][1] if Annotated in arguments else INT64 if int in options else _STORABLE_INTS
-    return _Shape(arguments.get(list, (Any,))[0], struct, arguments.get(dict, (str, Any))[1], int_range)
+    is_named_tuple = isinstance(kind, type) and issubclass(kind, tuple)
+    return _Shape(arguments.get(list, (Any,))[0], struct, arguments.get(dict, (str, Any))[1], int_range, is_named_tuple)
 
 
 @cache
@@ -156,6 +158,8 @@ class _Normalizer:
         if not isinstance(raw, (dict, list)):
             return raw
         shape = _shape(kind)
+        if shape.is_named_tuple:  # it has a fixed length and no keys, and a listing has one for each file
+            return raw
         if shape.struct and isinstance(raw, dict):
             return self._normalize_struct(raw, shape.struct, path)
         limit = "long_lists" if kind is Any else limit  # the exact limit applies when the value is parsed with its type
