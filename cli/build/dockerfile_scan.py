@@ -34,19 +34,27 @@ class _Instruction(NamedTuple):
     words: list[str]
 
 
-def scan_dockerfile(text: str, build_args: Mapping[str, str | None]) -> DockerfileReferences:
+def scan_dockerfile(
+    text: str, build_args: Mapping[str, str | None], *, expands_paths: bool = False
+) -> DockerfileReferences:
+    """A path with a variable counts as the whole context. `expands_paths` substitutes an ARG, although an ENV could override it."""
     images: list[str] = []
     paths = [WHOLE_CONTEXT] if _ESCAPE_DIRECTIVE.search(text) else []
     stages: set[str] = set()
     variables: dict[str, str] = {}
+    stage_variables: dict[str, str] = {}
     for keyword, flags, words in _split_instructions(text):
         sources = [value for name, value in flags if name == "from"]
         if keyword == "ARG" and not images:
             _declare_variables(words, build_args, variables)
+        elif keyword == "ARG" and expands_paths:
+            inherited = {word: variables[word] for word in words if word in variables}
+            _declare_variables(words, {**build_args, **inherited}, stage_variables)
         elif keyword == "FROM":
+            stage_variables = {}
             sources = [_expand(word, variables) for word in words[:1]]
         elif keyword in ("COPY", "ADD") and not sources:
-            paths += words[:-1]
+            paths += (_expand_known(word, stage_variables) for word in words[:-1])
         elif keyword == "RUN":
             mounted = _scan_mounts(flags)
             sources += mounted.images
@@ -106,6 +114,10 @@ def _parse_mount(text: str) -> dict[str, str]:
 
 def _expand(text: str, variables: Mapping[str, str]) -> str:
     return _VARIABLE.sub(lambda match: variables.get(match[1] or match[2]) or match[3] or "", text)
+
+
+def _expand_known(text: str, variables: Mapping[str, str]) -> str:
+    return _VARIABLE.sub(lambda match: variables.get(match[1] or match[2]) or match[0], text)
 
 
 def _normalize_path(path: str) -> str:

@@ -72,13 +72,14 @@ class ServiceImageBuild(NamedTuple):
             if location.startswith(SERVICE_PREFIX)
         }
 
-    def scan_dockerfile(self) -> DockerfileReferences:
+    def scan_dockerfile(self, *, expands_paths: bool = False) -> DockerfileReferences:
         """Return what the Dockerfile refers to. One that is remote, or that the build will report as unreadable, refers to nothing."""
         text = self.sources.inline_dockerfile or b""
         if not text and is_local_build_context(self.sources.location):
             with suppress(CliError):
                 text = BuildContextDirectory(self.sources.location, self.sources.dockerfile).read_dockerfile()
-        return scan_dockerfile(text.decode(errors="replace"), json.loads(self.query["buildargs"]))
+        build_args = json.loads(self.query["buildargs"])
+        return scan_dockerfile(text.decode(errors="replace"), build_args, expands_paths=expands_paths)
 
     def with_context_images(self, images: Mapping[str, str]) -> ServiceImageBuild:
         """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""

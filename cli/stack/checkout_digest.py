@@ -66,12 +66,12 @@ def _digest_files(directory: BuildContextDirectory, patterns: Collection[str]) -
     """Digest the entries of the context that match the patterns, or lie below a match."""
     entries = [*directory.walk()] if patterns else []
     digest = hashlib.sha256()
-    for path, name in _select_entries(entries, patterns):
-        digest.update(ascii((name, _describe_entry(path))).encode())
+    for path, name in select_entries(entries, patterns):
+        digest.update(ascii((name, describe_entry(path))).encode())
     return digest.hexdigest()
 
 
-def _select_entries(entries: list[tuple[str, str]], patterns: Collection[str]) -> list[tuple[str, str]]:
+def select_entries(entries: list[tuple[str, str]], patterns: Collection[str]) -> list[tuple[str, str]]:
     if WHOLE_CONTEXT in patterns or any(pattern.startswith("!") for pattern in patterns):
         return entries
     try:
@@ -87,7 +87,7 @@ def _select_entries(entries: list[tuple[str, str]], patterns: Collection[str]) -
     return [(path, name) for path, name in entries if matches(name)]
 
 
-def _describe_entry(path: str) -> str:
+def describe_entry(path: str) -> str:
     mode = os.lstat(path).st_mode
     if stat.S_ISLNK(mode):
         return f"link {os.readlink(path)}"

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.stack.request import stack_api_path
+from common.compose.images import code_input_key
 
 Image = tuple[str, str]  # name and digest; the digest is "" if the image is in no registry
 
@@ -19,6 +20,7 @@ class DeployedImage(NamedTuple):
     name: str = ""
     digest: str = ""
     build_inputs: str = ""
+    code: str = ""
 
     @property
     def pin(self) -> Image:
@@ -37,8 +39,9 @@ def fetch_revisions(client: DaemonClient, stack: str) -> list[dict[str, Any]]:
 def read_deployed_image(revision: Mapping[str, Any], name: str) -> DeployedImage:
     service = revision.get("Project", {}).get("services", {}).get(name, {})
     pin = revision.get("Images", {}).get(name, {})
-    inputs = revision.get("BuildInputs", {}).get(name, "")
-    return DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs)
+    inputs = revision.get("BuildInputs", {})
+    code = inputs.get(code_input_key(name), "")
+    return DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs.get(name, ""), code)
 
 
 def find_release_time(revisions: Sequence[Mapping[str, Any]], name: str) -> datetime | None:

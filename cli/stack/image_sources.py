@@ -1,7 +1,7 @@
 """Decides for each service with `build` whether a deploy builds its image or runs the published one that `image` names.
 
 As in Compose, an image that exists is used instead of built. Unlike Compose, a deploy also picks up changed code without --build:
-once the cluster has built an image, or its build inputs have changed, the service runs a built image. `plan` and `up` both use
+once the cluster has built an image, or its code has changed (code_digest.py), the service runs a built image. `plan` and `up` both use
 `_ImageSelection.states` to decide whether that image is up to date.
 """
 
@@ -22,6 +22,7 @@ from cli.stack.build_config import plan_builds
 from cli.stack.build_flags import BuildFlags
 from cli.stack.build_inputs import BuildInputs
 from cli.stack.build_records import BuildRecords
+from cli.stack.code_digest import digest_code
 from cli.stack.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.images import (
@@ -37,7 +38,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import normalize_image_name
-from common.compose.images import UNBUILT_DIGEST
+from common.compose.images import UNBUILT_DIGEST, code_input_key
 from common.notation.references import split_image_reference
 
 _LOCAL_POLICIES = ("never", "missing", "if_not_present")
@@ -82,7 +83,10 @@ def prepare_project_images(
         confirm_differences([*map(CheckoutDifference, unfetched)], prompt=not project.is_confirmed)
     built = build_project_images(node, remaining, lines, selection.inputs, unchanged)
     lines.finish()
-    return ProjectImages(built, {name: selection.record_inputs(name) for name in selection.builds})
+
+    inputs = {name: selection.record_inputs(name) for name in selection.builds}
+    inputs |= {code_input_key(name): digest_code(project, selection.builds, name) for name in selection.published}
+    return ProjectImages(built, inputs)
 
 
 def without_published_builds(
@@ -276,7 +280,7 @@ class _ImageSelection:
 
     def _choose_for_deployed_image(self, name: str, target: str, *, always_pulls: bool) -> _Source:
         """Decide for a service that already runs its published image."""
-        if always_pulls or not self._have_inputs_changed(name):
+        if always_pulls or not self._has_code_changed(name):
             return _Source.EXISTING
         is_only_choice = self._flags.no_build and not has_built_image(self._node, target)
         return _Source.EXISTING if is_only_choice else _Source.BUILD
@@ -287,6 +291,16 @@ class _ImageSelection:
         if accepts_local and has_local_image(self._node, image):
             return _Source.EXISTING
         return _Source.BUILD if policy == "never" else _Source.REGISTRY_OR_BUILD
+
+    def _has_code_changed(self, name: str) -> bool:
+        if not self._have_inputs_changed(name):
+            return False
+        if recorded := self._find_deployed(name).code:
+            return recorded != digest_code(self._project, self.builds, name)
+
+        # Releases up to 0.4.0 recorded only the inputs, which include every unused file if a path has a variable.
+        build = self.builds[name]
+        return build.scan_dockerfile() == build.scan_dockerfile(expands_paths=True)
 
     def _have_inputs_changed(self, name: str) -> bool:
         recorded = self._find_deployed(name).build_inputs

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 # With these policies, tasks run the image that their node has under the tag, so the tag is not pinned.
@@ -37,3 +37,12 @@ def mounted_image_names(service: Mapping[str, Any]) -> list[str]:
     if not isinstance(volumes, list):
         return []
     return [str(volume.get("source") or "") for volume in volumes if is_image_mount(volume)]
+
+
+def code_input_key(service: str) -> str:
+    """Return the key of a published image's code digest in `build_inputs`. Clients up to 0.4.0 read the service's own key."""
+    return f"{service}/code"
+
+
+def build_input_keys(services: Iterable[str]) -> list[str]:
+    return [key for service in services for key in (service, code_input_key(service))]

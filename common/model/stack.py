@@ -100,6 +100,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `keep_contents`: the keys of the secrets and configs that keep their data from the current revision.
     - `author`: the deploying USER@HOST.
     - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
+    - `dependencies`: the services in `only` that the command does not name.
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
     - `legacy_services`: the services as earlier releases normalized the same files, used to detect unchanged files.
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
@@ -132,6 +133,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     credentials: dict[str, str] = msgspec.field(name="Accounts", default_factory=dict)
     author: str = msgspec.field(name="By", default="")
     only: list[str] = []
+    dependencies: list[str] = []
     keep_networks: bool = False
     legacy_services: dict[str, dict[str, Any]] = msgspec.field(name="Before", default_factory=dict)
     inactive: list[str] = []

@@ -13,13 +13,12 @@ from common.errors import InvalidArgument, NotFound
 from common.model import RegistryManifest, RegistryTag
 from common.model.feature_gates import BUILD_RECORDS
 from common.model.registry import ImageBuild, repository_object_id, tag_id
-from common.reasons import ErrorCode
 from common.text.image_reference import parse_reference
 from manager.api.base import Endpoints
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
-from manager.validation.version_skew import find_outdated_manager
+from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks/{name}/images"
 MAX_BUILDS_PER_IMAGE = 10
@@ -36,7 +35,7 @@ class ImageBuildsApi(Endpoints):
         image = parse_reference(request.query.get("image", ""))
         await self._context.store.barrier()
         view = self._context.view
-        _check_supported(view)
+        check_managers_support(view, BUILD_RECORDS, "build records")
 
         manifests = view.find(RegistryManifest, "repository", image.path)
         builds = [(build, each.digest) for each in manifests for build in each.builds if build.tag == image.tag]
@@ -64,7 +63,7 @@ class ImageBuildsApi(Endpoints):
             raise InvalidArgument(f"Checkout and Inputs must not exceed {MAX_FIELD_LENGTH} characters")
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            _check_supported(view)
+            check_managers_support(view, BUILD_RECORDS, "build records")
             visible = view_for_caller(view, caller.current_caller())
             manifest = visible.get(RegistryManifest, repository_object_id(image.path, image.digest))
             if manifest is None:
@@ -76,11 +75,3 @@ class ImageBuildsApi(Endpoints):
         await self._context.store.barrier()
         await self._context.transact(build)
         return http.empty_response()
-
-
-def _check_supported(view: StoreView) -> None:
-    if find_outdated_manager(view, BUILD_RECORDS):
-        raise NotFound(
-            "builds are not recorded while a manager runs an earlier release: run `shoal cluster upgrade`",
-            code=ErrorCode.OUTDATED_MANAGER,
-        )

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.compose.attachments import host_or_none_network_mode
+from common.compose.images import build_input_keys
 from common.compose.names import EXTENSION_KEY
 from common.compose.service_names import cluster_service_name
 from common.compose.variables import PROJECT_TEMPLATE
@@ -133,7 +134,7 @@ def _add_services(partial: Deployment, source: Deployment, keys: Collection[str]
         templates={**_select_keys(source.templates, {PROJECT_TEMPLATE, *added}), **partial.templates},
         project=project,
         images={**_select_keys(source.images, others), **partial.images},
-        build_inputs={**_select_keys(source.build_inputs, others), **partial.build_inputs},
+        build_inputs={**_select_keys(source.build_inputs, build_input_keys(others)), **partial.build_inputs},
         contents=_select_keys({**source.contents, **partial.contents}, _content_keys(project)),
     )
 

@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.compose.dependency_graph import DependencyGraph
+from common.compose.images import build_input_keys
 from common.compose.service_names import cluster_service_name
 from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from common.model import Deployment, PinnedImage, Revision, Service, Stack
@@ -231,13 +232,11 @@ def _without_metadata(revision: Revision) -> Revision:
 
 def _build_inputs(current: Revision, new: Revision, deployment: Deployment) -> dict[str, str]:
     """Return the build inputs of the new revision. A service without any in the request keeps its own while its image is the same."""
-    kept = {
-        name: inputs
-        for name, inputs in current.build_inputs.items()
-        if _image_identity(current, name) == _image_identity(new, name)
-    }
+    services = new.project.get("services", {})
+    unchanged = (name for name in services if _image_identity(current, name) == _image_identity(new, name))
+    kept = {key: current.build_inputs.get(key, "") for key in build_input_keys(unchanged)}
     merged = kept | deployment.build_inputs
-    return {name: merged[name] for name in new.project.get("services", {}) if merged.get(name)}
+    return {key: merged[key] for key in build_input_keys(services) if merged.get(key)}
 
 
 def _image_identity(revision: Revision, service: str) -> tuple[object, str]:

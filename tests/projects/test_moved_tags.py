@@ -67,9 +67,9 @@ def test_official_image_with_data_is_kept_until_a_pull(hub: Lab, project: Projec
         publish(hub, "library/store", version)
         publish(hub, "library/cache", version, Volumes={"/data": {}})
         notes = deploy(project)
-    assert versions(project, "db", "bound", "cache", "eager", "web") == [1, 1, 1, 2, 2]
-    assert "`shoal up --pull always db`" in notes
-    assert "service web: store:latest has moved from" in notes
+    assert versions(project, "db", "bound", "cache", "eager", "web") == [1, 1, 1, 2, 1]
+    assert "`shoal up --pull always db" in notes
+    assert "service eager: store:latest has moved from" in notes
     assert project.try_shoal("plan").returncode == 0
     assert project.compose("run", "--rm", "db", "sh", "-c", "echo $VERSION") == "1"
 
@@ -98,6 +98,6 @@ def test_other_image_with_data_is_followed_unless_the_user_declines(hub: Lab, pr
 
     publish(hub, "example/store", 3)
     deploy(project, answer="n")
-    assert versions(project, "db", "web") == [2, 3]
+    assert versions(project, "db", "web") == [2, 2]
     deploy(project, answer="y")
-    assert versions(project, "db") == [3]
+    assert versions(project, "db", "web") == [3, 3]

@@ -113,6 +113,6 @@ def test_local_node_behaves_like_compose(laptop: Checkout, clone: Checkout, monk
 
 
 def test_build_and_run_work_with_an_older_manager(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(image_builds, "find_outdated_manager", lambda *_: "node1")
+    monkeypatch.setattr(image_builds, "BUILD_RECORDS", "a feature that the managers lack")
     build(laptop, 2)
     assert run(laptop) == (2, 2)

@@ -62,7 +62,9 @@ class FakeCluster:
     def up(self, policy: str = "", **flags: Any) -> str:
         """Deploy the project, and return the image that its service runs."""
         service = {"image": PUBLISHED, "build": str(self.dockerfile.parent), "pull_policy": policy}
-        project = ComposeProject("shop", MergedComposeFiles({"services": {"web": service}}, ""), [])
+        project = ComposeProject(
+            "shop", MergedComposeFiles({"services": {"web": service}, "secrets": {}, "configs": {}}, ""), []
+        )
         prepared = image_sources.prepare_project_images(self.node, project, StatusLines(()), BuildFlags(**flags))
         image = prepared.built["web"][0] if prepared.built else PUBLISHED
         revision = {"Project": {"services": {"web": {"image": image}}}, "Images": {"web": {"Digest": DIGEST}}}
@@ -160,7 +162,9 @@ def test_image_is_built_only_if_it_could_differ(cluster: FakeCluster, tmp_path: 
 
 def test_plan_expects_the_earlier_image_of_reverted_code(cluster: FakeCluster) -> None:
     service = {"image": PUBLISHED, "build": str(cluster.dockerfile.parent)}
-    project = ComposeProject("shop", MergedComposeFiles({"services": {"web": service}}, ""), [])
+    project = ComposeProject(
+        "shop", MergedComposeFiles({"services": {"web": service}, "secrets": {}, "configs": {}}, ""), []
+    )
 
     def predict(dockerfile: str) -> dict[str, tuple[str, str]]:
         cluster.dockerfile.write_text(dockerfile)
@@ -210,7 +214,7 @@ def test_slow_lookups_run_concurrently_and_are_reported(
     monkeypatch.setattr(image_sources, "resolve_image_digest", resolve_slowly)
     monkeypatch.setattr(image_sources, "_QUIET_PERIOD", 0)
     services = {name: {"image": image, "build": str(cluster.dockerfile.parent)} for name, image in names.items()}
-    project = ComposeProject("shop", MergedComposeFiles({"services": services}, ""), [])
+    project = ComposeProject("shop", MergedComposeFiles({"services": services, "secrets": {}, "configs": {}}, ""), [])
     prepared = image_sources.prepare_project_images(cluster.node, project, Lines(names), BuildFlags())
 
     assert [*prepared.built] == ["web"]

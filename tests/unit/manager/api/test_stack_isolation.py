@@ -177,6 +177,8 @@ async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple
         return {**deployment(object.spec.name, USERS[object.spec.name][1]), "Only": ["it"]}, {"dry-run": "1"}
     if path.startswith(f"{STACKS}/{{name}}/down"):
         return {"Services": [f"{object.spec.name}_absent"]}, {}
+    if path == f"{STACKS}/{{name}}/images":
+        return {}, {"image": f"localhost:5000/{object.spec.name}-it:latest"}
     if path == f"{STACKS}/{{name}}/services":
         return None, {"service": f"{object.spec.name}_it"}
     kind = f"{type(object).__name__.lower()}s"
@@ -215,7 +217,7 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
             body, params = await request_for(cluster, path, object)
             name = object.spec.name if isinstance(object, Stack) else object.id
             status, reply = await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)
-            conflicts = ("is in use by", "awaiting approval", "is not a job", "declares no route")
+            conflicts = ("is in use by", "awaiting approval", "is not a job", "declares no route", "build it again")
             is_conflict = any(text in reply for text in conflicts)
             is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route
             is_not_followed = "stack shop has no build" in reply or "stack shop does not follow" in reply

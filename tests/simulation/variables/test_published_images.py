@@ -1,0 +1,55 @@
+"""Tests which edits replace the published image of a service that also has a build section."""
+
+import pytest
+
+from cli.stack import image_sources
+from manager.stacks import revisions
+from tests.simulation.variables.checkout import Checkout
+
+COMPOSE = "services: {web: {image: 'vendor/app:1', build: ., env_file: mail.cfg, restart: always}, db: {image: db}}"
+DOWNLOAD = "ARG URL=https://example.com/app.tar\nADD ${URL} /\nCOPY init.sh /"
+
+
+@pytest.fixture(autouse=True)
+def published(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(image_sources, "resolve_image_digest", lambda *_: {"Digest": "sha256:" + "a" * 64})
+
+
+def files(instructions: str) -> dict[str, str]:
+    dockerfile = f"FROM scratch\n{instructions}\nLABEL image=1"
+    return {"compose.yaml": COMPOSE, "Dockerfile": dockerfile, "mail.cfg": "MAIL=log", "init.sh": "1"}
+
+
+def is_built_after(checkout: Checkout, edits: dict[str, str]) -> bool:
+    checkout.write(edits)
+    checkout.shoal("up --wait")
+    return not checkout.container()["Image"].startswith("vendor/app")
+
+
+@pytest.mark.parametrize("instructions", ["COPY . /", DOWNLOAD, "ARG FILE=init.sh\nADD $FILE /", "COPY $OF_BASE /"])
+def test_only_code_replaces_a_published_image(laptop: Checkout, clone: Checkout, instructions: str) -> None:
+    assert not is_built_after(laptop, files(instructions))
+    laptop.shoal("up --wait --scale db=2 db")
+    assert not is_built_after(laptop, {"mail.cfg": "MAIL=smtp", ".env.staging": "A=1", "compose.yaml": COMPOSE + "\n"})
+
+    laptop.shoal("env import --as mail.cfg mail.cfg")
+    laptop.shoal("up --wait")
+    clone.write(files(instructions))
+    assert "No changes" in clone.shoal("plan")
+    assert is_built_after(laptop, {"init.sh": "2"})
+
+
+def test_download_does_not_make_other_files_code(laptop: Checkout) -> None:
+    assert not is_built_after(laptop, files(DOWNLOAD))
+    assert not is_built_after(laptop, {"nginx.conf": "edited"})
+
+
+@pytest.mark.parametrize(
+    ("instructions", "file", "is_built"), [("COPY . /", "init.sh", True), (DOWNLOAD, "mail.cfg", False)]
+)
+def test_revision_of_an_earlier_release(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, instructions: str, file: str, is_built: bool
+) -> None:
+    monkeypatch.setattr(revisions, "build_input_keys", list)
+    assert not is_built_after(laptop, files(instructions))
+    assert is_built_after(laptop, {file: "MAIL=smtp"}) == is_built

@@ -1,0 +1,51 @@
+"""Tests that services which share an image stay on one release when its tag moves."""
+
+from typing import Any
+
+import pytest
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Service
+from tests.harness.api_requests import STACKS
+from tests.unit.manager.api.api import Api
+
+
+async def deploy(manager: Api, image: str, release: str, jobs: str = "migrate", **fields: Any) -> dict[str, str]:
+    """Deploy a server with data and its jobs, and return the release of each service."""
+    base = {"image": image, "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}
+    server = {**base, "volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
+    services = {"app": server, **dict.fromkeys(jobs.split(), base)}
+    body = {
+        "Project": {"services": services, "volumes": {"data": {}}},
+        "Images": {key: {"Digest": "sha256:" + release * 64} for key in services},
+        "ResolvedTags": dict.fromkeys(services, "1970-01-01T00:00:00Z"),
+        "MovedTags": "keep official",
+    }
+    await manager.post(f"{STACKS}/shop", body | fields)
+    specs = (service.spec for service in manager.store.view().all(Service))
+    return {spec.name.removeprefix("shop_"): spec.task_template.container_spec.image[-1] for spec in specs}
+
+
+@pytest.mark.parametrize(
+    ("image", "fields", "app", "migrate"),
+    [
+        ("kong", {}, "1", "1"),
+        ("kong", {"MovedTags": "follow"}, "2", "2"),
+        ("kong", {"Only": ["app", "migrate"], "Dependencies": ["migrate"]}, "1", "1"),
+        ("kong", {"Only": ["migrate"], "Dependencies": ["migrate"]}, "1", "1"),
+        ("kong", {"Only": ["migrate"]}, "1", "2"),
+        ("vendor/app", {}, "2", "2"),
+        ("vendor/app", {"MovedTags": "keep"}, "1", "1"),
+    ],
+)
+async def test_job_keeps_the_digest_of_its_server_unless_named(
+    manager: Api, image: str, fields: dict[str, Any], app: str, migrate: str
+) -> None:
+    await deploy(manager, image, "1")
+    assert await deploy(manager, image, "2", **fields) == {"app": app, "migrate": migrate}
+
+
+async def test_new_job_joins_the_kept_release_and_one_with_another_digest_does_not(manager: Api) -> None:
+    await deploy(manager, "kong", "1")
+    await deploy(manager, "kong", "2", Only=["migrate"])
+    assert await deploy(manager, "kong", "3", "migrate seed") == {"app": "1", "migrate": "3", "seed": "1"}
