@@ -2,9 +2,10 @@
 
    file_server                    print "serving", then serve the container's files over HTTP on port 80
    file_server append FILE TEXT   append TEXT to FILE
-   file_server cat FILE           print FILE; the exit code is 1 if it does not exist */
+   file_server cat FILE           print FILE; the exit code is 1 if it does not exist
+   file_server lookup             look up the name "app", as a reverse proxy would */
 
-enum { READ = 0, WRITE = 1, OPEN = 2, CLOSE = 3, SOCKET = 41, ACCEPT = 43, BIND = 49, LISTEN = 50, EXIT = 60 };
+enum { READ = 0, WRITE = 1, OPEN = 2, CLOSE = 3, SOCKET = 41, CONNECT = 42, ACCEPT = 43, BIND = 49, LISTEN = 50, EXIT = 60 };
 enum { APPEND_OR_CREATE = 02101 };
 
 static long sys(long number, long a, long b, long c) {
@@ -46,10 +47,21 @@ static void serve(void) {
     }
 }
 
+static int look_up_app(void) {
+    static const char resolver[16] = {2, 0, 0, 53, 127, 0, 0, 11};
+    static const char query[] = {0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 3, 'a', 'p', 'p', 0, 0, 1, 0, 1};
+    char response[512];
+    long client = sys(SOCKET, 2, 2, 0);
+    sys(CONNECT, client, (long)resolver, sizeof resolver);
+    sys(WRITE, client, (long)query, sizeof query);
+    return sys(READ, client, (long)response, sizeof response) <= (long)sizeof query;
+}
+
 __attribute__((used)) static void run(long *stack) {
     char **argv = (char **)(stack + 1);
     if (stack[0] == 1) serve();
     if (argv[1][0] == 'c') sys(EXIT, copy_file(argv[2], 1), 0, 0);
+    if (argv[1][0] == 'l') sys(EXIT, look_up_app(), 0, 0);
     print(sys(OPEN, (long)argv[2], APPEND_OR_CREATE, 0644), argv[3]);
     sys(EXIT, 0, 0, 0);
 }

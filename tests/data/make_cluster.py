@@ -125,6 +125,21 @@ services:
     deploy: {placement: {constraints: [node.role == manager]}}
 """
 
+FORUM_COMPOSE = """
+services:
+  proxy:
+    image: base
+    restart: always
+    depends_on: [app]
+    deploy: {placement: {constraints: [node.role == manager]}}
+    x-shoal: {web: "forum.localhost:80"}
+  app:
+    image: base
+    restart: always
+    environment: {REVISION: "%(revision)d"}
+    deploy: {placement: {constraints: [node.role == manager]}}
+"""
+
 IMPORTED_COMPOSE = """
 services:
   web: {image: "imported:1", restart: always, ports: ["8095:80"], volumes: ["data:/data"]}
@@ -417,6 +432,11 @@ class FixtureWriter:
         project.shoal("up", "--wait")
         project.shoal("env", "set", "TITLE=second", "--apply")
 
+    def deploy_backend(self, revision: int) -> None:
+        """Deploy an application behind a proxy. An update stores what the node has reported since the lookup."""
+        self.deploy_stack("forum", FORUM_COMPOSE, revision)
+        self.wait_for("the name resolves", lambda: self.shoal("exec forum_proxy /file_server lookup") is not None)
+
     def import_compose_project(self) -> None:
         def shell(script: str) -> str:
             path = f"PATH={REPO}/.venv/peer:{REPO}/.venv/bin:{PLUGINS}:/usr/local/bin:/usr/sbin:/usr/bin"
@@ -577,10 +597,12 @@ def main(commit: str) -> None:
     with start_release(commit, DATA / f"cluster-{commit}") as writer:
         writer.import_compose_project()
         writer.deploy_stored_variables()
+        writer.deploy_backend(revision=1)
         writer.create_containers()
         writer.create_services()
         writer.create_replicated_volume()
         writer.deploy_project_paths()
+        writer.deploy_backend(revision=2)
         writer.follow_repository()
         writer.create_credentials()
         writer.wait_for_certificates()

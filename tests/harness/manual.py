@@ -120,6 +120,9 @@ class Reader:
         self._run_until(self._find_block(("sh",), command, self._position) + 1)
         return self._last_output
 
+    def skip_through(self, command: str) -> None:
+        self._position = self._find_block(("sh",), command, self._position) + 1
+
     def finish(self) -> None:
         self._run_until(len(self._blocks))
 
@@ -185,10 +188,15 @@ class Reader:
 @contextmanager
 def manual_lab(workers: int, *, form: bool) -> Iterator[ClusterLab]:
     """Start a lab with default settings, in which every host has stand-ins for the manual's images."""
-    with lab(managers=1, workers=workers, form=form) as cluster_lab, TemporaryDirectory() as directory:
+    with lab(managers=1, workers=workers, form=form) as cluster_lab:
+        load_stand_in_images(cluster_lab)
+        yield cluster_lab
+
+
+def load_stand_in_images(cluster_lab: Lab) -> None:
+    with TemporaryDirectory() as directory:
         for path in _write_stand_in_images(Path(directory)):
             cluster_lab.load(path)
-        yield cluster_lab
 
 
 def _write_stand_in_images(directory: Path) -> Iterator[Path]:
@@ -198,7 +206,10 @@ def _write_stand_in_images(directory: Path) -> Iterator[Path]:
     programs = {
         "pg_dumpall": f"echo '{DATABASE_DUMP}'",
         "pg_isready": "true",
+        "pg_dump": "true",
+        "pg_restore": "true",
         "pip": "true",
+        "python": "echo Python 3.13",
         "gunicorn": "grep '<title>' gallery.py > index.html; exec httpd -f -p 8000",
     }
     scripts = {f"bin/{name}": f"#!/bin/sh\n{script}\n".encode() for name, script in programs.items()}

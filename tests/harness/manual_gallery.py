@@ -26,7 +26,7 @@ class GalleryReader(Reader):
 
     def __init__(self, hosts: Lab, page: str, directory: str = "", addresses: dict[str, str] | None = None) -> None:
         directory = directory or f"/tmp/{Path(page).stem}"
-        enter = partial(_command_with_private_directory, hosts.hosts[0], directory)
+        enter = partial(command_with_private_directory, hosts.hosts[0], directory)
         addresses = {**map_example_hosts(hosts), "gallery.example.com": DOMAIN, **(addresses or {})}
         super().__init__(hosts, page, directory, enter, addresses)
 
@@ -42,6 +42,6 @@ class GalleryReader(Reader):
         self.run(f"cp -r {PROJECT}/{{app,initdb,nginx.conf}} .; {STORE_VARIABLES}")
 
 
-def _command_with_private_directory(host: Host, directory: str, *command: str) -> list[str]:
+def command_with_private_directory(host: Host, directory: str, *command: str) -> list[str]:
     script = f'mkdir -p {directory} {directory}.files; mount --bind {directory}.files {directory}; exec "$@"'
     return host.command("unshare", "--mount", "sh", "-ec", script, "sh", *command)

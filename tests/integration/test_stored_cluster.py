@@ -40,7 +40,7 @@ from tests.harness.services import SLEEP
 pytestmark = pytest.mark.slow
 
 DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
-RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9")
+RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -361,7 +361,7 @@ def test_project_keeps_its_data_through_a_rollback_and_a_deploy(
 
 def skip_without_service(recording: Recording, name: str) -> None:
     if not has_service(recording, name):
-        pytest.skip("the release had no stored variables or imports")
+        pytest.skip(f"the release lacked the feature that {name} uses")
 
 
 def test_stored_variables_reach_the_next_deploy(recording: Recording, stored: StoredCluster, tmp_path: Path) -> None:
@@ -371,6 +371,21 @@ def test_stored_variables_reach_the_next_deploy(recording: Recording, stored: St
     project.shoal("up", "--detach")
     container = call_host_api(stored.manager, "/services/wiki_web")["Spec"]["TaskTemplate"]["ContainerSpec"]
     assert sorted(container["Env"]) == ["PASSWORD=stored-password", "TITLE=third"]
+
+
+def test_backend_behind_a_proxy_can_be_updated(recording: Recording, stored: StoredCluster, tmp_path: Path) -> None:
+    skip_without_service(recording, "forum_app")
+    _, objects = msgspec.msgpack.decode(read_backup_snapshot(recording))[:2]
+    (recorded,) = (value for kind, value in objects if kind == "Service" and value["Spec"]["Name"] == "forum_app")
+    assert recorded["Policy"]["Backend"]["Frontends"]
+
+    stored.wait_for("the proxy runs", lambda: service_containers(stored.manager, "forum_proxy"))
+    proxy = service_containers(stored.manager, "forum_proxy")
+    file = tmp_path / "compose.yaml"
+    file.write_text(make_cluster.FORUM_COMPOSE % {"revision": 3})
+    stored.manager.shoal("up", "--wait", "-p", "forum", "-f", str(file))
+    assert "REVISION=3" in read_task_file(stored.manager, "forum_app", "/proc/self/environ")
+    assert service_containers(stored.manager, "forum_proxy") == proxy
 
 
 def test_imported_stack_has_its_data(recording: Recording, stored: StoredCluster) -> None:

@@ -10,13 +10,14 @@ import pytest
 from examples.lab.host import Host
 from examples.lab.layout import LabError
 from tests.harness.images import busybox_archive
-from tests.harness.release import PREVIOUS_RELEASE, booted_lab, install_release
+from tests.harness.release import booted_lab, install_release
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
 
 pytestmark = pytest.mark.slow
 
 RELEASE = "796f150c"  # has neither project volumes nor stored pins
+INTERMEDIATE_RELEASE = "bd34eae9"  # 0.3.0, the last one that adopts its containers
 IDLE = "image: busybox, pull_policy: never, command: sleep 9999, stop_signal: SIGKILL, restart: always"
 COMPOSE = f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}, web: {{{IDLE}}}}}"
 
@@ -50,7 +51,7 @@ def test_data_in_a_project_directory_survives_the_upgrade() -> None:
         assert_upgrade_is_refused(node)  # the containers are still running
         for host in lab.hosts:
             host.stop()
-            host.install(PREVIOUS_RELEASE)
+            host.install(INTERMEDIATE_RELEASE)
             host.start()
         lab.cluster.until_ready()
 
