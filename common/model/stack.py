@@ -67,6 +67,19 @@ class EnvFileTemplate(Spec, frozen=True, kw_only=True):
     stored: dict[str, str] = {}
 
 
+class SourceFile(Spec, frozen=True, kw_only=True):
+    """Records what one file supplied to an object. Only clients interpret it: see `Source` in cli/stack/guard/sources.py."""
+
+    kind: str
+    file: str = ""
+    digests: dict[str, str] = {}
+    edits: dict[str, str] = {}
+    checkout: str = ""
+    commit: str = ""
+    tracked: bool = False
+    chosen_by: str = ""
+
+
 class VariableTemplate(Spec, frozen=True, kw_only=True):
     """Records how one object of a project uses variables, so that other values can be applied without the project's files.
 
@@ -77,6 +90,7 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     - `files`: a service's env files. `inherited` names the project variables that it keeps in place of a missing one.
     - `env_files`: what 0.3.0 records instead of those two: the files' contents, in which None stands for all project variables.
     - `untracked`: a secret's file is in a Git checkout, but is not part of the code.
+    - `sources`: the files that its settings came from. Versions before 0.5.0 recorded none.
     """
 
     settings: dict[str, Any] = {}
@@ -88,6 +102,7 @@ class VariableTemplate(Spec, frozen=True, kw_only=True):
     files: list[EnvFileTemplate] = []
     inherited: list[str] | None = None
     untracked: bool = False
+    sources: list[SourceFile] = []
 
 
 class Deployment(Spec, frozen=True, kw_only=True):

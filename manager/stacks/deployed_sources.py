@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import msgspec
+
 from common.compose.variables import LOCAL_ONLY_VARIABLES, variable_key
 from common.model.stack import VariableTemplate
 
@@ -21,4 +23,4 @@ def describe_sources(template: VariableTemplate) -> dict[str, Any]:
         stored += [variable_key(file.name, name) for name in file.stored]
         local = file.local or {}
         unstorable[file.name] = {name: local[name] for name in LOCAL_ONLY_VARIABLES if name in local}
-    return {"Sources": [], "Stored": stored, "Unstorable": unstorable}
+    return {"Sources": msgspec.to_builtins(template.sources), "Stored": stored, "Unstorable": unstorable}

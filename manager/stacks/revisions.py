@@ -205,9 +205,15 @@ def _unseal_content(stack: Stack, key: str, vault: Vault) -> bytes:
 def _seal_templates(stack: Stack, deployment: Deployment, vault: Vault) -> bytes:
     if not deployment.templates:
         return b""
-    if deployment.templates == unseal_templates(stack, stack.current_revision, vault):
+    current = unseal_templates(stack, stack.current_revision, vault)
+    templates = {**deployment.templates}
+    if deployment.origin is None:  # the dashboard edits the deployed project, whose sources therefore still apply
+        for key in templates.keys() & current.keys():
+            templates[key] = replace(templates[key], sources=templates[key].sources or current[key].sources)
+
+    if templates == current:
         return stack.current_revision.templates  # an unchanged deploy must write nothing
-    return vault.seal(stack.id, msgspec.json.encode(deployment.templates))
+    return vault.seal(stack.id, msgspec.json.encode(templates))
 
 
 def unseal_templates(stack: Stack, revision: Revision, vault: Vault) -> dict[str, VariableTemplate]:
