@@ -5,9 +5,9 @@ import re
 
 from tests.simulation.sequences.checks import container_of
 from tests.simulation.sequences.invariants import require
-from tests.simulation.sequences.project import ENVIRONMENT_FIELDS
+from tests.simulation.sequences.project import DIRECT_UPDATE, ENVIRONMENT_FIELDS
 from tests.simulation.sequences.target import Target
-from tests.simulation.sequences.user import DIRECT_UPDATE, StackUser
+from tests.simulation.sequences.user import StackUser
 
 
 class DirectSteps:
@@ -41,6 +41,36 @@ class DirectSteps:
             self._checks.check_withdrawn()
         elif was_settled:
             require(self._user.is_acceptable(result), "good-update-succeeds", result.output)
+
+    def do_maintenance(self, state: str) -> None:
+        """Turn it "on" or "off". This requires virtual time, where the checks reach the site behind the page."""
+        user = self._user
+        for service in user.deployed().values():
+            if not service["Spec"].get("Web"):
+                continue
+            result = user.shoal("service", "maintenance", state, service["Spec"]["Name"])
+            shown = [each["Maintenance"] for each in user.checks.status()["Services"] if each["ID"] == service["ID"]]
+            require(result.code == 0 and shown == [state == "on"], "maintenance-is-switched", result.output)
+
+    def do_emergency(self, change: str, command: str) -> None:
+        """Change the site by "scale" or "update", and then "apply" a variable, "run" a command or "restart" the worker."""
+        user = self._user
+        if not user.checks.is_settled():
+            return
+        web = user.deployed()["web"]
+        if change == "scale":
+            result = user.shoal("service", "scale", f"{web['Spec']['Name']}=4")
+            require(user.is_acceptable(result), "scale-succeeds", result.output)
+        else:
+            self.do_service_update("web", "env")
+
+        if command == "apply":
+            user.do_variable("apply", f"emergency{web['Version']['Index']}")
+        elif command == "restart":
+            user.do_restart("worker")
+        elif "migrate" in user.file.names and user.deployed_names() == user.file.names:
+            user.shoal("compose", "run", "--detach", user.file.migrate)
+            self._target.wait(45)
 
     def do_undo_update(self, role: str) -> None:
         """Deploy, update a service directly, and roll the stack back."""

@@ -60,6 +60,8 @@ ACTIONS = {
     "service-rollback": 3,
     "service-update": 2,
     "undo-update": 0.3,
+    "emergency": 2,
+    "maintenance": 1.5,
     "stack-deploy": 0.3,
     "run": 0.5,
     "down-volumes": 0.4,
@@ -73,8 +75,8 @@ ACTIONS = {
     "import": 0.3,
     "rotate": 0.6,
 }
-VIRTUAL_ACTIONS = ("partition", "change-release", "replace-node", "prune", "import")
-NEWER_ACTIONS = ("checkouts", "shutdown", "import")  # 0.3.0 lacks their features
+VIRTUAL_ACTIONS = ("maintenance", "partition", "change-release", "replace-node", "prune", "import")
+NEWER_ACTIONS = ("maintenance", "emergency", "checkouts", "shutdown", "import")  # 0.3.0 lacks their features
 MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker with node-local data cannot follow them
 
 
@@ -159,6 +161,8 @@ class _Generator:
             "service-rollback": [f"service-rollback {server}"],
             "service-update": [f"service-update {server} {self._choose('env', 'force', 'crash')}"],
             "undo-update": [f"undo-update {server}"],
+            "emergency": [f"emergency {self._choose('scale', 'update')} {self._choose('apply', 'run', 'restart')}"],
+            "maintenance": [f"maintenance {self._choose('on', 'on', 'off')}"],
             "stack-deploy": ["edit fault none", "edit migrate none", "stack-deploy"],
             "down-volumes": ["down-volumes", self._up()],
             "rotate": [f"rotate {self._choose('canary', 'failure', 'success')} {self._random.randrange(1000)}"],

@@ -9,6 +9,7 @@ STACKS = ("shop", "blog")
 ROLES = ("db", "migrate", "web", "worker", "proxy")
 REPOSITORY = "localhost:5000/app"
 PATH_VOLUME = "path.site"  # holds ./site, whose only file names the release
+DIRECT_UPDATE = "DIRECT"  # the variable that `service update` adds
 IMAGE_COUNT = 3
 READY_TIMEOUT = 30  # seconds
 

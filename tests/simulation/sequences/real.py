@@ -136,6 +136,9 @@ class LabCluster:
     def read_project_file(self, stack: str) -> None:
         return None
 
+    def take_state_changes(self) -> list:
+        return []
+
     def take_outages(self) -> dict:
         return {}
 

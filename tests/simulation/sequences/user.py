@@ -10,11 +10,9 @@ from common.one_off import ONE_OFF_LABEL
 from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, container_of, role_of
 from tests.simulation.sequences.history import check_pushed_commit
 from tests.simulation.sequences.invariants import require
-from tests.simulation.sequences.project import ROLES, Project
+from tests.simulation.sequences.project import DIRECT_UPDATE, PATH_VOLUME, ROLES, Project
+from tests.simulation.sequences.scopes import CommandScope
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
-
-DIRECT_UPDATE = "DIRECT"  # the variable that `service update` adds
-COMMANDS_THAT_START_NOTHING = ("node", "network", "volume", "plan", "compose stop", "compose run", "env")
 
 
 def _has_returned_to_swarm(revisions: list[dict]) -> bool:
@@ -46,14 +44,20 @@ class StackUser:
 
         if arguments[0] == "up":
             self._expect_deploy()
-        if not " ".join(arguments).startswith(COMMANDS_THAT_START_NOTHING):
-            self.checks.kept_stopped.clear()
+        scope = self._scope_of(arguments)
+        self.checks.kept_stopped -= {role for role in ROLES if scope.allows(role, "start")}
         result = self._target.run_command(directory or self.directory, arguments, disturbance)
         tail = result.output.strip().splitlines()[-8:] if result.code and "--json" not in arguments else []
         self._log("\n      | ".join([f"    shoal {' '.join(arguments)} -> {result.code}", *tail]))
         require(result.code is not None, "command-returns", result.output)
         require(not re.search("Traceback|internal error", result.output), "no-traceback", result.output)
+        scope.check(self._target.take_state_changes())
         return result
+
+    def _scope_of(self, arguments: tuple[str, ...]) -> CommandScope:
+        roles = {name: role for names in (self.file.names, self.deployed_names()) for role, name in names.items()}
+        file_users = {role for role, service in self.deployed().items() if PATH_VOLUME in json.dumps(service)}
+        return CommandScope(self._stack, arguments, roles, file_users)
 
     def _expect_deploy(self) -> None:
         """Give up the site only if a broken file leaves no version to return to, or has turned rollbacks off."""

@@ -20,6 +20,7 @@ from common.model import Service
 from common.protocol import references
 from tests.harness.store_invariants import find_invariant_violations
 from tests.simulation.sequences.daemon import SimulatedDaemon
+from tests.simulation.sequences.desired_state import DesiredState, StateChange
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import STACKS, Container
 from tests.simulation.sequences.repositories import VirtualRepositories
@@ -69,8 +70,8 @@ class _CommandClock:
 class _Socket:
     """Carries one request. The watch stream always reports a change, so that the client polls after each sleep."""
 
-    def __init__(self, daemon: SimulatedDaemon) -> None:
-        self._daemon = daemon
+    def __init__(self, respond: Callable[[bytes], bytes]) -> None:
+        self._respond = respond
         self._request = b""
         self._response: io.BytesIO | None = None
 
@@ -81,7 +82,7 @@ class _Socket:
         if self._request.startswith(b"GET /shoal/v1/cluster/watch"):
             return b"HTTP/1.1 200 OK\r\n\r\n"
         if self._response is None:
-            response = self._daemon.respond(self._request)
+            response = self._respond(self._request)
             require(not response.startswith(b"HTTP/1.1 500"), "no-traceback", response)
             self._response = io.BytesIO(response)
         return self._response.read(size)
@@ -93,12 +94,33 @@ class _Socket:
         pass
 
 
+class _RequestRecorder:
+    """Records the state around one command's requests. No control loop runs during a request, so each difference is its own."""
+
+    def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
+        self._world = world
+        self._daemon = daemon
+        self.changes: list[StateChange] = []
+
+    def connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
+        return DaemonConnection(_Socket(self._respond), endpoint)
+
+    def _respond(self, request: bytes) -> bytes:
+        if request.startswith(b"GET"):
+            return self._daemon.respond(request)
+        before = DesiredState(self._world.view)
+        response = self._daemon.respond(request)
+        self.changes.append(StateChange(before, DesiredState(self._world.view), is_request=True))
+        return response
+
+
 class VirtualCluster:
     def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
         self._world = world
         self._daemon = daemon
         self.docker = daemon.docker
         self.nodes = [*NODES]
+        self._state_changes: list[StateChange] = []
         self._responses: dict[str, Any] = {}
         self._responses_at = world.now
         self._repositories = VirtualRepositories(world, DaemonClient(ENDPOINT, connect=self._connect))
@@ -108,7 +130,7 @@ class VirtualCluster:
         return self._world
 
     def _connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
-        return DaemonConnection(_Socket(self._daemon), endpoint)
+        return DaemonConnection(_Socket(self._daemon.respond), endpoint)
 
     def now(self) -> float:
         return self._world.now.timestamp()
@@ -122,7 +144,9 @@ class VirtualCluster:
 
     def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result:
         clock = _CommandClock(self._world, self.wait, disturbance)
-        client = DaemonClient(ENDPOINT, connect=self._connect, clock=clock)
+        recorder = _RequestRecorder(self._world, self._daemon)
+        client = DaemonClient(ENDPOINT, connect=recorder.connect, clock=clock)
+        before = DesiredState(self._world.view)
         output = io.StringIO()
         with chdir(directory), redirect_stdout(output), redirect_stderr(output):
             try:
@@ -135,7 +159,13 @@ class VirtualCluster:
             clock.disturbance.action()
         violations = find_invariant_violations(self._world.view)
         require(not violations, "store-is-consistent", violations)
+        self._state_changes = [*recorder.changes, StateChange(before, DesiredState(self._world.view), is_request=False)]
         return Result(code, output.getvalue())
+
+    def take_state_changes(self) -> list[StateChange]:
+        changes = self._state_changes
+        self._state_changes = []
+        return changes
 
     def get(self, path: str) -> Any:
         """Reuse a response until time passes, which it does with every commit. The caller must not change it."""
