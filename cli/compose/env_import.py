@@ -1,36 +1,158 @@
-"""Reads the file of `shoal env import`. It is stricter than a deploy, because a misread value would be stored and masked."""
+"""Reads an env file in order to store it. This is stricter than a deploy, because a misread value would be stored and masked."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections import ChainMap
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.escape import echo
-from common.compose.variables import LOCAL_ONLY_VARIABLES, check_variable
-from common.composefile.dotenv import parse_dotenv
+from common.compose.variables import (
+    LOCAL_ONLY_VARIABLES,
+    MAX_VARIABLES,
+    StoredVariables,
+    check_variable,
+    plain_key,
+    project_variables,
+    variable_key,
+)
+from common.composefile.budget import ComposeExpansionBudget
+from common.composefile.dotenv import DotenvEntry, split_dotenv
+from common.composefile.interpolate import escape_dollars, interpolate, referenced_variables
 from common.composefile.reader import ProjectFileReader
 
 
+class UnsetReference(CliError):
+    """Reports a reference to an unset variable without its name, which is often the rest of a password."""
+
+
+class _ExpandedLine(NamedTuple):
+    """Holds the values that a line's `text` was expanded with, and the plain keys of those that it follows."""
+
+    text: str
+    inputs: dict[str, str]
+    keys: dict[str, str]
+
+    def to_json(self) -> dict[str, Any]:
+        constants = {name: value for name, value in self.inputs.items() if name not in self.keys}
+        return {"Text": self.text, "References": self.keys, "Constants": constants}
+
+
+class ImportedFile:
+    """Collects the values that stand in for the env file `name`, and their references to each other and to the `shared` variables.
+
+    Names are looked up in `outranking`, in earlier lines, in `fallback` and in `shared`, in that order.
+    """
+
+    def __init__(
+        self, name: str, shared: Mapping[str, str], *, outranking: Mapping[str, str], fallback: Mapping[str, str]
+    ) -> None:
+        self.name = name
+        self._shared = shared
+        self._values: dict[str, str] = {}
+        self._outranking = outranking
+        self._scope = ChainMap({**outranking}, self._values, {**fallback}, {**shared})
+        self._lines: dict[str, _ExpandedLine] = {}
+        self._budget = ComposeExpansionBudget()
+
+    @property
+    def values(self) -> dict[str, str]:
+        return {name: value for name, value in self._values.items() if name not in LOCAL_ONLY_VARIABLES}
+
+    def add(self, entry: DotenvEntry) -> None:
+        """Add the next line. Raises UnsetReference, ComposeError."""
+        inputs = {name: self._scope[name] for name in entry.referenced_names if name in self._scope}
+        if entry.text is not None:
+            value = interpolate(entry.text, inputs, entry.where, on_unset=_reject_unset_variable, budget=self._budget)
+        elif inputs:
+            value = inputs[entry.name]
+        else:
+            raise UnsetReference(f"{entry.where}: expected NAME=VALUE, with quotes around a value of several lines")
+
+        text = f"${{{entry.name}}}" if entry.text is None else entry.text
+        keys = {name: key for name in referenced_variables(text) & inputs.keys() if (key := self._find_key(name))}
+        self._lines[entry.name] = _ExpandedLine(text, inputs, keys)
+        self._values[entry.name] = value
+        self._detach_from(entry.name)
+
+    def list_copied_names(self) -> list[str]:
+        """Return the variables whose values were copied from outside the file and the stack."""
+        copied = {name for line in self._lines.values() for name in line.inputs.keys() - line.keys.keys()}
+        return sorted(copied - self._values.keys())
+
+    def build_update(self, stored: StoredVariables) -> dict[str, Any]:
+        """Return the JSON form of a VariablesUpdate. Warn if the managers cannot keep the references."""
+        update: dict[str, Any] = {"Set": self.values, "File": self.name}
+        expressions = {name: self._lines[name].to_json() for name in self.values if self._lines[name].keys}
+        if stored.references is not None:
+            update["Expressions"] = expressions
+        elif expressions:
+            echo(
+                f"WARNING: a manager runs an older release, so the references in {', '.join(expressions)} are expanded only once: "
+                "import the file again after upgrading",
+                err=True,
+            )
+        return update
+
+    def _find_key(self, name: str) -> str:
+        """Return the plain key of the stored variable that supplies `name` to the next line, or ""."""
+        value = self._scope[name]
+        is_shared = self._shared.get(name) == value
+        if is_shared and name in self._outranking:
+            return name
+        if self._values.get(name) == value and name not in LOCAL_ONLY_VARIABLES:
+            return plain_key(variable_key(self.name, name))
+        return name if is_shared else ""
+
+    def _detach_from(self, name: str) -> None:
+        """Lines that used an earlier definition of the variable, as in A=${A}:x, keep that value."""
+        replaced = plain_key(variable_key(self.name, name))
+        for line in self._lines.values():
+            if line.keys.get(name) == replaced:
+                del line.keys[name]
+
+
 @reporting_compose_errors()
-def read_variables_to_import(path: str, stored: Mapping[str, str], *, is_raw: bool = False) -> dict[str, str]:
-    """Return the file's variables. References resolve to earlier lines, the shell and `stored`, in that order. Raises CliError."""
+def read_entries_to_import(path: str, *, is_raw: bool) -> list[DotenvEntry]:
+    """Return the lines of the file of `shoal env import`. Raises CliError."""
     label = "standard input" if path == "-" else path
     text = ProjectFileReader().read_text(path)
-    if is_raw:
-        values = _parse_raw_lines(text, label)
-    else:
-        values = parse_dotenv(text, label, {}, {**stored, **os.environ}, _reject_unset_variable, requires_values=True)
-    for name in LOCAL_ONLY_VARIABLES:
-        if values.pop(name, None) is not None:
-            echo(f"Skipping {name}, which is needed to find the stack: set it wherever you deploy from", err=True)
+    entries = as_literal_entries(_parse_raw_lines(text, label)) if is_raw else [*split_dotenv(text, label)]
 
-    if not values:
+    names = {entry.name for entry in entries}
+    for name in sorted(names.intersection(LOCAL_ONLY_VARIABLES)):
+        echo(f"Skipping {name}, which is needed to find the stack: set it wherever you deploy from", err=True)
+    if names.issubset(LOCAL_ONLY_VARIABLES):
         raise CliError(f"{label} has no variables to store: expected lines of NAME=VALUE")
-    for name, value in values.items():
-        check_variable(name, value)
-    return values
+    if len(names.difference(LOCAL_ONLY_VARIABLES)) > MAX_VARIABLES:
+        raise CliError(f"a stack can store at most {MAX_VARIABLES} variables: remove those that are unused")
+    return entries
+
+
+@reporting_compose_errors()
+def expand_entries(entries: Sequence[DotenvEntry], name: str, stored: StoredVariables) -> ImportedFile:
+    """Resolve references to earlier lines, the shell and the stack's .env, in that order. Raises CliError."""
+    file = ImportedFile(name, project_variables(stored.values), outranking={}, fallback=os.environ)
+    for entry in entries:
+        file.add(entry)
+    for variable, value in file.values.items():
+        check_variable(variable, value)
+
+    copied = file.list_copied_names()
+    if copied:
+        echo(f"Every checkout gets this shell's current values of {', '.join(copied)}", err=True)
+    if "PWD" in copied:
+        echo(
+            "WARNING: ${PWD} names only this checkout: write paths in the project as ./PATH, and import again", err=True
+        )
+    return file
+
+
+def as_literal_entries(values: Mapping[str, str]) -> list[DotenvEntry]:
+    return [DotenvEntry(name, escape_dollars(value), name) for name, value in values.items()]
 
 
 def _parse_raw_lines(text: str, label: str) -> dict[str, str]:
@@ -47,5 +169,6 @@ def _parse_raw_lines(text: str, label: str) -> dict[str, str]:
 
 
 def _reject_unset_variable(name: str, location: str) -> None:
-    """Leave the name out of the message, because it is often the rest of a password."""
-    raise CliError(f"{location}: the value refers to a variable that is not set: for a literal $, use single quotes")
+    raise UnsetReference(
+        f"{location}: the value refers to a variable that is not set: for a literal $, use single quotes"
+    )

@@ -4,24 +4,30 @@ from __future__ import annotations
 
 import os
 import posixpath
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.compose.find import ComposeProjectOptions, ProjectLoader
+from cli.escape import echo
 from cli.stack.request import stack_api_path
-from common.compose.variables import DOTENV, StoredVariables, split_variable_key
+from common.compose.variables import DOTENV, StoredVariables, split_variable_key, variables_of_file
 from common.composefile.env_files import EnvFile, find_env_files
 from common.errors import InvalidArgument
 from common.fs.local_files import to_posix_path
 
 
 class ImportTarget(NamedTuple):
-    """Names an env file relative to the project directory. With an empty name, the values stand in for no file."""
+    """Names an env file relative to the project directory. With an empty name, the values stand in for no file.
+
+    `services` has the number of env files of each service that lists this one in the checkout.
+    """
 
     name: str = ""
     is_raw: bool = False
+    services: Mapping[str, int] = {}
 
 
 def find_import_target(
@@ -33,15 +39,36 @@ def find_import_target(
             raise CliError("a manager runs an older release that does not support --as: upgrade it first")
         return ImportTarget()
 
-    listed = _list_project_env_files(stack, stored)
+    by_service = _list_project_env_files(stack, stored)
+    listed = [file for files in by_service.values() for file in files]
     name = next((file.name for file in listed if file.path == os.path.abspath(path)), "")
     if named:
         name = posixpath.normpath(to_posix_path(named))
+        _warn_if_unlisted(name, {file.name for file in listed})
     elif not name:
         known = {DOTENV, *(file.name for file in listed), *_list_deployed_env_files(client, stack)}
         known.update(split_variable_key(key)[0] for key in stored.values)
         name = _match_file_name(path, known)
-    return ImportTarget(name, is_raw=any(file.is_raw for file in listed if file.name == name))
+    is_raw = any(file.is_raw for file in listed if file.name == name)
+    services = {key: len(files) for key, files in by_service.items() if any(file.name == name for file in files)}
+    return ImportTarget(name, is_raw, services)
+
+
+def is_stored_as_project_variables(target: ImportTarget, names: Collection[str], stored: StoredVariables) -> bool:
+    """Return whether the project variables already stand in for the file, so that another import has to update them."""
+    if stored.shared_with is None or target.name in ("", DOTENV) or variables_of_file(stored.values, target.name):
+        return False
+    if any(target.services.get(service) == 1 for service in stored.shared_with):
+        return True
+    if stored.shared_with and target.services and target.services.keys().isdisjoint(stored.shared_with):
+        return False
+    return any(name in stored.values for name in names)
+
+
+def _warn_if_unlisted(name: str, listed: Collection[str]) -> None:
+    """This is no error, because another compose file or a later commit can list the file."""
+    if listed and name not in (DOTENV, *listed):
+        echo(f"WARNING: no service has the env file {name}: the project has {', '.join(sorted(listed))}", err=True)
 
 
 def _match_file_name(path: str, known: set[str]) -> str:
@@ -54,12 +81,12 @@ def _match_file_name(path: str, known: set[str]) -> str:
     return matches[0] if matches else ""
 
 
-def _list_project_env_files(stack: str, stored: StoredVariables) -> list[EnvFile]:
+def _list_project_env_files(stack: str, stored: StoredVariables) -> dict[str, list[EnvFile]]:
     """The project is not interpolated, because it may require the variables that are being imported."""
     with suppress(CliError, InvalidArgument):  # the command also works outside a checkout
         compose = ProjectLoader(ComposeProjectOptions(name=stack)).with_stored(stored).preview()
-        return [file for service in compose["services"] for file in find_env_files(service, compose)]
-    return []
+        return {service: [*find_env_files(service, compose)] for service in compose["services"]}
+    return {}
 
 
 def _list_deployed_env_files(client: DaemonClient, stack: str) -> set[str]:

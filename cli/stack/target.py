@@ -19,6 +19,7 @@ from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.differences import CheckoutDifference, confirm_differences
+from cli.stack.first_deploy_variables import find_defaulted_variables
 from cli.stack.incomplete_checkout import find_setting_differences
 from cli.stack.node import DeployTargetNode
 from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
@@ -61,6 +62,8 @@ def confirm_project_origin(node: DeployTargetNode, project: ComposeProject) -> N
         services = (project.only or project.compose["services"]) if project.keep_orphans else ()
         differences += _find_other_files(deployed, project.name, project.files, services, "replaces", prompt=prompt)
     differences += _find_missing_commit(project, deployed)
+    if not deployed.get("Revision"):
+        differences += find_defaulted_variables(project)
     confirm_differences(differences, prompt=prompt)
 
 

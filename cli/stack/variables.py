@@ -11,9 +11,16 @@ from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
 from cli.escape import echo, escape_control_chars
-from common.compose.variables import DOTENV, LOCAL_ONLY_VARIABLES, SELECTION_VARIABLES, StoredVariables
+from common.compose.variables import (
+    DOTENV,
+    LOCAL_ONLY_VARIABLES,
+    SELECTION_VARIABLES,
+    StoredVariables,
+    variables_of_file,
+)
 from common.composefile.env_files import EnvFile, find_env_files, parse_env_file, read_env_files
 from common.composefile.load import MergedComposeFiles
+from common.composefile.project_variables import env_file_name
 from common.composefile.variable_uses import find_variable_uses
 from common.errors import InvalidArgument
 
@@ -84,6 +91,10 @@ def warn_about_env_files(project: ComposeProject) -> None:
     is_compared = any(file.name == DOTENV and file.is_imported for file, _ in files)
     if not is_compared and (names := _list_contradictions(layers.dotenv, layers.stored)):
         warnings.append(f"{DOTENV} has other values than the cluster for {names}: the stored ones are used")
+    for path in compose.variables.files if layers.env_files else ():
+        name = env_file_name(path, compose.directory)
+        if names := _list_contradictions(layers.env_files, variables_of_file(compose.variables.stored.values, name)):
+            warnings.append(f"--env-file overrides the imported {name} for {names}, but only in the compose files")
 
     for warning in dict.fromkeys(warnings):
         echo(f"WARNING: {escape_control_chars(warning)}", err=True)

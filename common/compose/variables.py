@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from common.compose.ciphertext import has_ciphertext
@@ -49,32 +49,78 @@ class VariableLayers(NamedTuple):
         return next((source for source, layer in reversed([*sources]) if name in layer), "")
 
 
+class UnusedVariables(NamedTuple):
+    """Lists the stored variables that reach no service. `files` maps the services' env files to whether they are imported."""
+
+    keys: Sequence[str] = ()
+    files: Mapping[str, bool] = {}
+
+    def describe(self) -> list[str]:
+        if not self.keys:
+            return []
+        name = split_variable_key(self.keys[0])[1] if len(self.keys) == 1 else "NAME"
+        commands = [
+            f"`shoal env set {file}:{name}`" if is_imported else f"`shoal env import --as {file} FILE`"
+            for file, is_imported in sorted(self.files.items())
+        ]
+        remedy = f"use ${{{name}}} in a compose file"
+        if commands:
+            remedy += f", or add it to an env file with {' or '.join(commands)}"
+        return [f"The services do not refer to {', '.join(self.keys)}: {remedy}"]
+
+
 class StoredVariables(NamedTuple):
     """Holds the response of GET /shoal/v1/cluster/stacks/{name}/variables/values?files=1.
 
-    - `values`: the stored values by key.
-    - `inherited`: by service, the project variables that 0.3.0 supplied for a missing env file. It is None while a manager runs 0.3.0.
+    - `values`: the expanded values by key.
+    - `inherited`: by service, the project variables that stand in for a missing env file. It is None while a manager runs 0.3.0.
     - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
     - `deployed`: by object, where its deployed settings came from (manager/stacks/deployed_sources.py).
+    - `shared_with`: None, unless the project variables stand in for env files. It then lists the services that are known to rely on it.
+    - `references`: by plain key, the plain keys that a value follows. It is None while a manager runs a version before 0.5.0.
+    - `unused`: only filled in with `unused=1`.
     """
 
     values: Mapping[str, str] = {}
     inherited: Mapping[str, Collection[str]] | None = {}
     local_digests: Mapping[str, Collection[str]] = {}
     deployed: Mapping[str, Mapping[str, Any]] = {}
+    shared_with: Collection[str] | None = None
+    references: Mapping[str, Collection[str]] | None = None
+    unused: UnusedVariables = UnusedVariables()
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> StoredVariables:
         if not isinstance(body.get("Values"), dict):  # 0.3.0 returns only the values
             return cls(body, inherited=None)
-        return cls(body["Values"], body["Inherited"], body["LocalDigests"], body.get("Deployed", {}))
+        return cls(
+            body["Values"],
+            body["Inherited"],
+            body["LocalDigests"],
+            deployed=body.get("Deployed", {}),
+            shared_with=body.get("SharedWith"),
+            references=body.get("References"),
+            unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
+        )
 
     def to_json(self) -> dict[str, Any]:
-        body = {"Values": self.values, "Inherited": self.inherited, "LocalDigests": self.local_digests}
-        return {**body, "Deployed": self.deployed} if self.deployed else body
+        return {
+            "Values": self.values,
+            "Inherited": self.inherited,
+            "LocalDigests": self.local_digests,
+            "Deployed": self.deployed,
+            "SharedWith": self.shared_with,
+            "References": self.references,
+            "Unused": self.unused.keys,
+            "EnvFiles": self.unused.files,
+        }
 
     def inherited_by(self, service: str) -> Collection[str]:
-        return self.values if self.inherited is None else self.inherited.get(service, ())
+        if self.inherited is None:
+            return self.values
+        if service in self.inherited or self.shared_with is None:
+            return self.inherited.get(service, ())
+        return project_variables(self.values)
 
 
 def variable_key(file: str, name: str) -> str:
@@ -90,6 +136,10 @@ def split_variable_key(key: str) -> tuple[str, str]:
 def plain_key(key: str) -> str:
     """Return the key without its file if it is that of a project variable."""
     return key.removeprefix(f"{DOTENV}:")
+
+
+def with_plain_keys(stored: Mapping[str, str]) -> dict[str, str]:
+    return {plain_key(key): value for key, value in stored.items()}
 
 
 def is_project_key(key: str) -> bool:

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import re
 from collections import ChainMap
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
 
 from common.compose.ciphertext import has_ciphertext
 from common.composefile.budget import ComposeExpansionBudget
-from common.composefile.interpolate import UnsetCallback, ignore_unset_variable, interpolate, referenced_variables
+from common.composefile.interpolate import (
+    UnsetCallback,
+    escape_dollars,
+    ignore_unset_variable,
+    interpolate,
+    referenced_variables,
+)
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
 
@@ -22,6 +29,18 @@ _TOKEN = re.compile(
 )
 _ESCAPE = re.compile(r'\\(?:0([0-3][0-7]{2})|([abfnrtv"\\$]))')
 _ESCAPED = {**dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True)), '"': '"', "\\": "\\", "$": "$$"}
+
+
+class DotenvEntry(NamedTuple):
+    """Holds one variable of a file. `text` is its value in the syntax of interpolate(), or None for a bare name."""
+
+    name: str
+    text: str | None
+    where: str
+
+    @property
+    def referenced_names(self) -> set[str]:
+        return {self.name} if self.text is None else referenced_variables(self.text)
 
 
 def read_dotenv(
@@ -51,39 +70,38 @@ def parse_dotenv(
     fallback: Mapping[str, str],
     on_unset: UnsetCallback = ignore_unset_variable,
     budget: ComposeExpansionBudget | None = None,
-    *,
-    requires_values: bool = False,
 ) -> dict[str, str]:
     """Return the variables of `text`. Names are looked up in `env`, in earlier lines, then in `fallback`. Raises InvalidArgument."""
     variables: dict[str, str] = {}
     scope = ChainMap({**env}, variables, {**fallback})
     budget = budget or ComposeExpansionBudget()
+    for entry in split_dotenv(text, path):
+        if entry.text is not None:
+            variables[entry.name] = interpolate(entry.text, scope, entry.where, on_unset=on_unset, budget=budget)
+        elif entry.name in scope:
+            variables[entry.name] = scope[entry.name]
+    return variables
+
+
+def split_dotenv(text: str, path: str) -> Iterator[DotenvEntry]:
+    """Yield the variables of `text` without interpolating them. Raises InvalidArgument."""
     line = 1
     for token in _TOKEN.finditer(text):
         if token["wrong"] and has_ciphertext(text):
             raise InvalidArgument(f"{path} is encrypted with sops: decrypt it with `sops decrypt`")
         if token["wrong"]:
             raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
-        if (
-            token["name"]
-            and (value := _parse_value(token, scope, f"{path}, line {line}", on_unset, budget)) is not None
-        ):
-            variables[token["name"]] = value
-        elif token["name"] and requires_values:
-            raise InvalidArgument(
-                f"{path}, line {line}: expected NAME=VALUE, with quotes around a value of several lines"
-            )
+        if token["name"]:
+            yield _read_entry(token, f"{path}, line {line}")
         line += token[0].count("\n")
-    return variables
 
 
-def find_dotenv_references(text: str) -> set[str]:
-    """Return the names that parse_dotenv() can look up."""
+def find_dotenv_references(text: str, overridden: Collection[str] = ()) -> set[str]:
+    """Return the names that parse_dotenv() can look up, except for the lines of `overridden` variables."""
     names = set()
     for token in _TOKEN.finditer(text):
-        names |= referenced_variables([token["plain"], token["double"]])
-        if token["name"] and token.group("plain", "double", "single") == (None, None, None):
-            names.add(token["name"])
+        if token["name"] and token["name"] not in overridden:
+            names |= _read_entry(token, "").referenced_names
     return names
 
 
@@ -99,14 +117,15 @@ def _explain_error(line: str) -> str:
     return "unbalanced quotes in the value: close the quote, and escape inner quotes as \\' or \\\""
 
 
-def _parse_value(
-    token: re.Match[str], scope: Mapping[str, str], where: str, on_unset: UnsetCallback, budget: ComposeExpansionBudget
-) -> str | None:
-    if (plain := token["plain"]) is not None:
-        return str(interpolate(plain.partition(" #")[0].rstrip(), scope, where, on_unset=on_unset, budget=budget))
-    if (double := token["double"]) is not None:
-        return str(interpolate(_ESCAPE.sub(_unescape, double), scope, where, on_unset=on_unset, budget=budget))
-    return scope.get(token["name"]) if token["single"] is None else token["single"].replace("\\'", "'")
+def _read_entry(token: re.Match[str], where: str) -> DotenvEntry:
+    text = None
+    if token["plain"] is not None:
+        text = token["plain"].partition(" #")[0].rstrip()
+    elif token["double"] is not None:
+        text = _ESCAPE.sub(_unescape, token["double"])
+    elif token["single"] is not None:
+        text = escape_dollars(token["single"].replace("\\'", "'"))
+    return DotenvEntry(token["name"], text, where)
 
 
 def _unescape(escape: re.Match[str]) -> str:

@@ -39,11 +39,11 @@ def read_project_variables(
     files = {}
     for path in env_files or default_env_files(directory, shell):
         imported = variables_of_file(stored.values, env_file_name(path, directory)) if env_files else {}
+        values |= imported
         if not imported or os.path.exists(path):
-            own = parse_dotenv(reader.read_text(path), path, {**imported, **outranking}, {**shared, **values}, on_unset)
+            own = parse_dotenv(reader.read_text(path), path, outranking, {**shared, **values}, on_unset)
             files[path] = [name for name, value in own.items() if value]
             values |= own
-        values |= imported
 
     if env_files:
         return ProjectVariables(VariableLayers(stored=shared, env_files=values, shell=shell), files, stored)

@@ -24,8 +24,10 @@ def build_variable_templates(compose: MergedComposeFiles) -> dict[str, dict[str,
     """Return the JSON form of `Deployment.templates`. Raises ComposeError."""
     uses: dict[str, list[VariableUse]] = defaultdict(list)
     uses[PROJECT_TEMPLATE].append(VariableUse(("the choice of files and profiles",), {*SELECTION_VARIABLES}))
+    layers = compose.variables.layers
+    overridden = layers.dotenv.keys() & layers.stored.keys()
     for path in compose.variables.files:
-        references = find_dotenv_references(compose.reader.read_text(path))
+        references = find_dotenv_references(compose.reader.read_text(path), overridden)
         uses[PROJECT_TEMPLATE].append(VariableUse((ENV_FILE_USE,), references))
     for use in find_variable_uses(compose):
         uses[".".join(use.path[:2]) if len(use.path) > 1 else PROJECT_TEMPLATE].append(use)

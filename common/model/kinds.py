@@ -61,7 +61,10 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
         pull_credentials=("credentials",),
     ),
     model.StackVariables: StoredKind(
-        pinned_name="Variables", label="stack variables", audited=("variables",), encrypted=("variables.sealed",)
+        pinned_name="Variables",
+        label="stack variables",
+        audited=("variables",),
+        encrypted=("variables.sealed", "variables.sealed_expressions"),
     ),
     model.Network: StoredKind(label="networks", event_type="network", audited=("spec",)),
     model.Secret: StoredKind(label="secrets", event_type="secret", audited=("spec",), encrypted=("spec.data",)),

@@ -10,8 +10,42 @@ from common.model.base import EPOCH, Object, Spec
 from common.model.stack import StackSpec
 
 
+class VariableExpression(Spec, frozen=True, kw_only=True):
+    """Holds an imported value before interpolation.
+
+    `references` maps each name that follows a stored variable to that variable's plain key. `constants` has the other names' values.
+    """
+
+    text: str
+    references: dict[str, str] = {}
+    constants: dict[str, str] = {}
+
+
+class ExpressionHistory(Spec, frozen=True, kw_only=True):
+    """Holds a variable's expression, which is None for a literal value.
+
+    A rollback to the value with `former_digest` also restores the `former` expression, and its `former_inputs` by plain key.
+    """
+
+    current: VariableExpression | None = None
+    former: VariableExpression | None = None
+    former_digest: str = ""
+    former_inputs: dict[str, str] = {}
+
+
+class VariableScope(Spec, frozen=True, kw_only=True):
+    """Records whether the project variables also stand in for missing env files.
+
+    Of the services that were deployed when it was recorded, the `excluded` ones get none, and the others all but their `withheld` names.
+    """
+
+    is_shared: bool = False
+    withheld: dict[str, list[str]] = {}
+    excluded: list[str] = []
+
+
 class StoredVariable(Spec, frozen=True, kw_only=True):
-    """Holds one value, encrypted by the Vault, with its last change. Its key is `variable_key(file, name)`.
+    """Holds one expanded value, encrypted by the Vault, with its last change.
 
     Only `.env` is stored in `file`, and any other file is part of `name`. After a downgrade, version 0.3.0 drops `file` and would merge
     equal names. It keeps FILE:NAME instead, and refuses to change the stack's variables.
@@ -22,6 +56,11 @@ class StoredVariable(Spec, frozen=True, kw_only=True):
     author: str = msgspec.field(name="By", default="")
     at: datetime = EPOCH
     file: str = ""
+    sealed_expressions: bytes = b""  # an ExpressionHistory
+
+    @property
+    def key(self) -> str:
+        return f"{self.file}:{self.name}" if self.file else self.name
 
 
 class StackVariables(Object, frozen=True, kw_only=True):
@@ -29,6 +68,7 @@ class StackVariables(Object, frozen=True, kw_only=True):
 
     spec: StackSpec
     variables: list[StoredVariable] = []
+    scope: VariableScope | None = None  # versions before 0.5.0 recorded none
     unapproved_user: str | None = None  # see manager/state/commit_inputs.py
 
 
@@ -36,9 +76,11 @@ class VariablesUpdate(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}/variables and …/variables/apply.
 
     An import sets `file` to the env file that `values` stand in for, or to "". Otherwise, each key is NAME or FILE:NAME.
+    It also sends `expressions`, by name, for the values that refer to stored variables.
     """
 
     values: dict[str, str] = msgspec.field(name="Set", default_factory=dict)
     unset: list[str] = []
     file: str | None = None
+    expressions: dict[str, VariableExpression] = {}
     author: str = msgspec.field(name="By", default="")

@@ -27,6 +27,7 @@ from manager.stacks.teardown import (
     remove_immediately,
     remove_in_order,
 )
+from manager.stacks.variable_scope import record_variable_scope
 from manager.store.base import Change, StoreView
 from manager.validation import confinement
 from manager.validation.version_skew import check_managers_support
@@ -73,7 +74,7 @@ class StackRemovalApi(Endpoints):
 
         def build(view: StoreView) -> PlannedRemoval:
             check_managers_support(view, OPERATIONS, "ordered removal")
-            return _plan_removal(view, stack, body, partial(remove_in_order, timeout=body.timeout))
+            return self._plan(view, stack, body, partial(remove_in_order, timeout=body.timeout))
 
         return http.json_response(await self._context.transact(build))
 
@@ -105,8 +106,12 @@ class StackRemovalApi(Endpoints):
         return await self._remove_immediately(stack, body)
 
     async def _remove_immediately(self, stack: str, body: StackRemovalRequest) -> web.Response:
-        plan = await self._context.transact(lambda view: _plan_removal(view, stack, body, remove_immediately))
+        plan = await self._context.transact(lambda view: self._plan(view, stack, body, remove_immediately))
         return http.json_response(plan)
+
+    def _plan(self, view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
+        changes, response = _plan_removal(view, stack, body, remove)
+        return [*changes, *record_variable_scope(view, stack, self._context.vault)], response
 
 
 def _require_stack_access(request: web.Request) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from aiohttp import web
@@ -11,14 +11,15 @@ from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.compose.variables import project_variables, split_variable_key, variable_key
-from common.errors import Conflict, Unavailable
+from common.errors import Unavailable
 from common.model.variables import StoredVariable, VariablesUpdate
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
 from manager.stacks.apply_variables import find_unapplied_variables
 from manager.stacks.deployed_variables import describe_stored_variables
-from manager.stacks.variables import find_stack_variables, read_stored_variables, store_variables, update_variables
+from manager.stacks.unused_variables import find_unused_in_stack
+from manager.stacks.variables import find_stack_variables, read_variable_set, store_variable_set, update_variables
 from manager.store.base import Change, StoreView
 from manager.validation.confinement import check_stack_access
 
@@ -47,7 +48,9 @@ class StackVariablesApi(Endpoints):
         with suppress(Unavailable):  # the deploy that follows reports a lost quorum
             await self._context.store.barrier()
         stored = describe_stored_variables(self._context.view, stack, self._context.vault)
-        body = stored.to_json() if http.query_bool(request, "files") else _values_without_files(stack, stored.values)
+        if http.query_bool(request, "unused"):
+            stored = stored._replace(unused=find_unused_in_stack(self._context.view, stack, self._context.vault))
+        body = stored.to_json() if http.query_bool(request, "files") else project_variables(stored.values)
         response = http.json_response(body)
         response.headers["Cache-Control"] = "no-store"
         return response
@@ -59,8 +62,8 @@ class StackVariablesApi(Endpoints):
         vault = self._context.vault
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            values = update_variables(stack, read_stored_variables(view, stack, vault), update)
-            return store_variables(view, stack, values, vault, revision_author(update.author)), None
+            variables = update_variables(stack, read_variable_set(view, stack, vault), update)
+            return store_variable_set(view, stack, variables, vault, revision_author(update.author)), None
 
         return await self._commit_and_respond(build)
 
@@ -75,16 +78,3 @@ def _variable_json(variable: StoredVariable, unapplied: Collection[str]) -> dict
     key = variable_key(variable.file, variable.name)
     file, name = split_variable_key(key)
     return {"Name": name, "File": file, "By": variable.author, "At": variable.at, "Unapplied": key in unapplied}
-
-
-def _values_without_files(stack: str, stored: Mapping[str, str]) -> dict[str, str]:
-    """Return the project variables, which a client of 0.3.0 deploys for every env file. Raises Conflict if a file has other values."""
-    shared = project_variables(stored)
-    for key, value in stored.items():
-        file, name = split_variable_key(key)
-        if shared.get(name) != value:
-            raise Conflict(
-                f"stack {stack} has separate variables for {file}, which this client would ignore: "
-                "upgrade the client, or pass files=1 to the API"
-            )
-    return shared

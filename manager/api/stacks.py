@@ -34,6 +34,7 @@ from manager.stacks.compose_import.planning import (
     plan_import,
     without_imported_ports,
 )
+from manager.stacks.deployed_variables import check_client_read_env_files
 from manager.stacks.gitops import (
     disable_gitops_sync,
     enable_gitops_sync,
@@ -62,7 +63,8 @@ from manager.stacks.services import VolumeMismatch
 from manager.stacks.serving import describe_serving
 from manager.stacks.side_effects import with_side_effects
 from manager.stacks.translate import prepare_deployment
-from manager.stacks.variables import read_stored_variables, update_variables
+from manager.stacks.unused_variables import describe_unused_at_first_deploy
+from manager.stacks.variables import read_variable_set, update_variables
 from manager.state import audit
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
@@ -148,6 +150,7 @@ class StacksApi(Endpoints):
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
         check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
+        check_client_read_env_files(self._context.store.view(), name, body, self._context.vault)
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
         is_import = body.import_choice == IMPORT_PROJECT
         previews_import = is_import and http.query_bool(request, "dry-run")
@@ -158,7 +161,10 @@ class StacksApi(Endpoints):
             if body.build_attempt:
                 return plan_commit_deploy(view, prepared, self._context.vault)
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
-            deployment = replace(deployment, notes=[*deployment.notes, *describe_possible_projects(view, prepared)])
+            unused = describe_unused_at_first_deploy(view, name, deployment, self._context.vault)
+            deployment = replace(
+                deployment, notes=[*deployment.notes, *unused, *describe_possible_projects(view, prepared)]
+            )
             if not previews_import:  # the client stores the server's env files only afterward
                 check_variables_unchanged(view, name, deployment, self._context.vault)
             if is_import:
@@ -179,6 +185,7 @@ class StacksApi(Endpoints):
         confinement.check_stack_access(name, caller.current_caller())
         prepared = await asyncio.to_thread(prepare_deployment, name, await http.read_json(request, Deployment))
         check_nothing_left_behind(self._context.store.view(), prepared)
+        check_client_read_env_files(self._context.store.view(), name, prepared.deployment, self._context.vault)
         detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
         options = OneOffOptions(random_object_id()[:8], detach, use_aliases, request.query.get("name", ""))
         return await self._plan_or_apply(
@@ -231,8 +238,8 @@ class StacksApi(Endpoints):
         vault = self._context.vault
 
         def build(view: StoreView) -> PlannedDeploy:
-            values = update_variables(name, read_stored_variables(view, name, vault), update)
-            return plan_apply_variables(view, name, values, vault, revision_author(update.author))
+            variables = update_variables(name, read_variable_set(view, name, vault), update)
+            return plan_apply_variables(view, name, variables, vault, revision_author(update.author))
 
         return await self._plan_or_apply(request, build)
 

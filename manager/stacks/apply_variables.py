@@ -22,6 +22,8 @@ from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
 from manager.stacks.serving import find_running_source
 from manager.stacks.translate import prepare_deployment
+from manager.stacks.unused_variables import find_unused_variables
+from manager.stacks.variable_scope import find_variable_scope, with_current_scope
 from manager.stacks.variable_templates import (
     CheckoutRequired,
     TemplateChange,
@@ -31,7 +33,7 @@ from manager.stacks.variable_templates import (
     find_used_values,
     with_stored_values,
 )
-from manager.stacks.variables import read_stored_variables, store_variables
+from manager.stacks.variables import VariableSet, read_stored_variables, store_variable_set
 from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
 from manager.state.progress_lookup import find_running_revision, progress_in_revision
@@ -70,6 +72,8 @@ def find_unapplied_variables(view: StoreView, name: str, vault: Vault) -> set[st
         return set()
 
     stored = read_stored_variables(view, name, vault)
+    scope = find_variable_scope(view, name, vault)
+    running = [with_current_scope(deployment, scope, stored) for deployment in running]
     differing: set[str] = set()
     for template in (each for deployment in running for each in deployment.templates.values()):
         differing |= find_differences(
@@ -79,10 +83,10 @@ def find_unapplied_variables(view: StoreView, name: str, vault: Vault) -> set[st
 
 
 def plan_apply_variables(
-    view: StoreView, name: str, values: Mapping[str, str], vault: Vault, author: str
+    view: StoreView, name: str, variables: VariableSet, vault: Vault, author: str
 ) -> PlannedDeploy:
-    """Plan storing exactly `values` and updating the services that they change. Raises Conflict, InvalidArgument."""
-    storing = store_variables(view, name, values, vault, author)
+    """Plan storing exactly `variables` and updating the services that they change. Raises Conflict, InvalidArgument."""
+    storing = store_variable_set(view, name, variables, vault, author)
     stack = find_stack(view, name)
     if stack is None or not stack.revisions:
         raise CheckoutRequired(f"stack {name} has no revision to apply variables to")
@@ -90,16 +94,15 @@ def plan_apply_variables(
     deployment = Deployment(project={"services": {}}, author=author, keep_networks=True, origin=stack.origin)
     live_specs: dict[str, ServiceSpec] = {}
     names: list[str] = []
+    scope = find_variable_scope(view, name, vault)
     for running in _require_running_deployments(view, stack, vault):
-        changed = _reevaluate(running, values)
+        changed = _reevaluate(with_current_scope(running, scope, variables.values), variables.values)
         deployment = merge_deployments(deployment, [changed.deployment])
         deployment = replace(deployment, only=sorted([*deployment.only, *changed.services]))
         live_specs |= patch_live_specs(view, name, replace(running, only=changed.services), changed.deployment)
         names = sorted({*names, *changed.names})
 
-    used = {key for template in deployment.templates.values() for key in find_stored_values(template)}
-    unused = [key for key in sorted(values) if plain_key(key) not in used]
-    notes = [f"The running services do not refer to {summarize_names(unused)}"] if unused else []
+    notes = find_unused_variables(deployment, variables).describe()
     if not deployment.only:
         plan = DeployPlan(name=name, revision=stack.current_revision.number, changed=False, notes=notes)
         return PlannedDeploy(plan, storing)

@@ -3,41 +3,58 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
-from common.compose.variables import StoredVariables, digest_value, project_variables, variable_key
-from common.model import Revision
-from common.model.feature_gates import ENV_FILES
+from common.compose.variables import StoredVariables, digest_value, project_variables, split_variable_key, variable_key
+from common.errors import Conflict
+from common.model import Deployment
+from common.model.feature_gates import ENV_FILES, MAINTENANCE
 from common.model.stack import VariableTemplate
 from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
-from manager.stacks.variables import read_stored_variables
+from manager.stacks.variable_scope import find_variable_scope, list_inherited_names
+from manager.stacks.variables import read_stored_variables, read_variable_set
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 from manager.validation.version_skew import find_outdated_manager
 
 
 def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> StoredVariables:
-    stored = StoredVariables(read_stored_variables(view, name, vault))
+    values, expressions = read_variable_set(view, name, vault)
+    scope = find_variable_scope(view, name, vault)
+    services = [*scope.withheld, *scope.excluded]
+    templates = {}
     if stack := find_stack(view, name):
+        services += stack.current_revision.project.get("services", {})
         templates = unseal_templates(stack, stack.current_revision, vault)
-        inherited = _find_inherited_names(stack.current_revision, templates, project_variables(stored.values))
-        stored = StoredVariables(stored.values, inherited, _digest_local_values(name, templates.values()))
-        stored = stored._replace(deployed={key: describe_sources(template) for key, template in templates.items()})
-    return stored._replace(inherited=None) if find_outdated_manager(view, ENV_FILES) else stored
+
+    shared = project_variables(values)
+    inherited = {service: list_inherited_names(scope, service, shared) for service in services}
+    references = {key: [*expression.references.values()] for key, expression in expressions.items()}
+    return StoredVariables(
+        values,
+        inherited=None if find_outdated_manager(view, ENV_FILES) else inherited,
+        local_digests=_digest_local_values(name, templates.values()),
+        deployed={key: describe_sources(template) for key, template in templates.items()},
+        shared_with=[*scope.withheld] if scope.is_shared else None,
+        references=None if find_outdated_manager(view, MAINTENANCE) else references,
+    )
 
 
-def _find_inherited_names(
-    revision: Revision, templates: Mapping[str, VariableTemplate], shared: Mapping[str, str]
-) -> dict[str, list[str]]:
-    """Version 0.3.0 did not record the file of an import, so its services keep the stored variables that they already have."""
-    inherited = {}
-    for key, service in revision.project.get("services", {}).items():
-        names = templates.get(f"services.{key}", VariableTemplate()).inherited
-        if names is None:
-            names = service.get("environment") or []
-        inherited[key] = [name for name in names if name in shared]
-    return inherited
+def check_client_read_env_files(view: StoreView, name: str, deployment: Deployment, vault: Vault) -> None:
+    """Raise Conflict if a client of 0.3.0, which reads only the project variables, would deploy without a file's values."""
+    services = (template for where, template in deployment.templates.items() if where.startswith("services."))
+    if all(template.inherited is not None for template in services):
+        return
+
+    stored = read_stored_variables(view, name, vault)
+    shared = project_variables(stored)
+    for key, value in stored.items():
+        file, variable = split_variable_key(key)
+        if shared.get(variable) != value:
+            raise Conflict(
+                f"stack {name} has separate variables for {file}, which this client would ignore: upgrade the client"
+            )
 
 
 def _digest_local_values(stack: str, templates: Iterable[VariableTemplate]) -> dict[str, list[str]]:

@@ -2,31 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from common.compose.variables import (
     DOTENV,
     check_stored_variables,
     check_variable,
+    digest_value,
     find_variable_keys,
     is_project_key,
     plain_key,
     project_variables,
     variable_key,
     with_imported_file,
+    with_plain_keys,
 )
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from common.ids import random_object_id
 from common.model import StackSpec, StackVariables
 from common.model.feature_gates import ENV_FILES, STACK_VARIABLES
-from common.model.variables import StoredVariable, VariablesUpdate
+from common.model.variables import ExpressionHistory, StoredVariable, VariableScope, VariablesUpdate
 from common.text.suggest import did_you_mean
 from manager.stacks.revisions import find_stack
+from manager.stacks.variable_references import Expressions, check_expressions_size, expand_dependents, without_variables
+from manager.stacks.variable_scope import find_scope_to_record
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support, find_outdated_manager
+
+
+class VariableSet(NamedTuple):
+    """Holds a stack's expanded values by key, and by plain key the expressions of those that have references."""
+
+    values: Mapping[str, str]
+    expressions: Expressions = {}
 
 
 def find_stack_variables(view: StoreView, stack: str) -> StackVariables | None:
@@ -41,52 +55,160 @@ def read_stored_variables(view: StoreView, stack: str, vault: Vault) -> dict[str
     record = find_stack_variables(view, stack)
     if record is None:
         return {}
-    return {
-        variable_key(each.file, each.name): vault.unseal(record.id, each.sealed).decode() for each in record.variables
-    }
+    return {each.key: vault.unseal(record.id, each.sealed).decode() for each in record.variables}
 
 
-def update_variables(stack: str, stored: Mapping[str, str], update: VariablesUpdate) -> dict[str, str]:
+def read_variable_set(view: StoreView, stack: str, vault: Vault) -> VariableSet:
+    histories = _read_histories(view, stack, vault)
+    expressions = {key: history.current for key, history in histories.items() if history.current}
+    return VariableSet(read_stored_variables(view, stack, vault), expressions)
+
+
+def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -> VariableSet:
     """Return the variables after the update. Raises InvalidArgument, NotFound."""
-    updated = {**stored}
-    for name, key in find_variable_keys(stored, update.unset):
+    removed = {}
+    for name, key in find_variable_keys(stored.values, update.unset):
         if name in update.values:
             raise InvalidArgument(f"variable {name!r} cannot be both set and unset")
-        if key not in stored:
-            raise NotFound(f"stack {stack} has no stored variable {name!r}{did_you_mean(name, stored)}")
-        updated.pop(key, None)
+        if key not in stored.values:
+            raise NotFound(f"stack {stack} has no stored variable {name!r}{did_you_mean(name, stored.values)}")
+        removed[key] = stored.values[key]
+    values = {key: value for key, value in stored.values.items() if key not in removed}
+    expressions = without_variables(stored.expressions, with_plain_keys(removed))
 
-    if update.file is not None:
+    if update.file is None:
+        named = find_variable_keys(stored.values, update.values)
+        assigned = {key: name for name, key in named if not _follows_namesake(key, name, stored)}
+        values |= {key: update.values[name] for key, name in assigned.items()}
+    else:
         for name, value in update.values.items():
             check_variable(name, value)
-        return with_imported_file(updated, update.file, update.values)
-    return updated | {key: update.values[name] for name, key in find_variable_keys(stored, update.values)}
+        assigned = {variable_key(update.file, name): name for name in update.values}
+        values = with_imported_file(values, update.file, update.values)
+    check_stored_variables(values)  # bounds the work of the expansion
+
+    for key, name in with_plain_keys(assigned).items():
+        expressions.pop(key, None)
+        if name in update.expressions:
+            expressions[key] = update.expressions[name]
+    if update.expressions:
+        check_expressions_size(expressions)
+    return VariableSet(_expand(values, expressions, with_plain_keys(assigned)), expressions)
 
 
 def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vault: Vault, author: str) -> list[Change]:
+    """Like store_variable_set(), for a rollback, which knows only values. Each gets back the expression and inputs that it had."""
+    stored = read_variable_set(view, stack, vault)
+    removed = {key: value for key, value in stored.values.items() if key not in values}
+    restored = with_plain_keys({key: value for key, value in values.items() if value != stored.values.get(key)})
+
+    expressions = {**stored.expressions}
+    histories = _read_histories(view, stack, vault)
+    pending = [*restored]
+    while pending:
+        key = pending.pop()
+        history = histories.get(key)
+        if history and history.former_digest == digest_value(stack, key, restored[key]):
+            expressions.pop(key, None)
+            if history.former:
+                expressions[key] = history.former
+            pending += history.former_inputs.keys() - restored.keys()
+            restored = history.former_inputs | restored
+    values = {key: restored.get(plain_key(key), value) for key, value in values.items()}
+    expressions = without_variables(expressions, with_plain_keys(removed))
+
+    others = {key: expression for key, expression in expressions.items() if key not in restored}
+    return store_variable_set(view, stack, VariableSet(_expand(values, others, restored), expressions), vault, author)
+
+
+def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vault: Vault, author: str) -> list[Change]:
     """Return the changes after which the stack has exactly these variables. Raises InvalidArgument, Conflict."""
+    variables = _adapt_to_managers(view, variables)
+    stored = read_variable_set(view, stack, vault)
+    if variables == stored:
+        return []
+    check_stored_variables(variables.values)
+    record = find_stack_variables(view, stack) or _create_record(view, stack)
+    if not variables.values:
+        return [DeleteObject(record)]
+
+    old = stored._replace(values=with_plain_keys(stored.values))
+    new = variables._replace(values=with_plain_keys(variables.values))
+    entries = {each.key: each for each in record.variables}
+    for key, value in variables.values.items():
+        name = plain_key(key)
+        if value != stored.values.get(key) or variables.expressions.get(name) != stored.expressions.get(name):
+            history = _build_history(stack, name, old, new)
+            entries[key] = StoredVariable(
+                name=name,
+                file="" if name == key else DOTENV,
+                sealed=vault.seal(record.id, value.encode()),
+                sealed_expressions=vault.seal(record.id, msgspec.json.encode(history)) if history else b"",
+                author=author,
+                at=view.now,
+            )
+    scope = find_scope_to_record(view, record, vault)
+    return [PutObject(replace(record, variables=[entries[key] for key in sorted(variables.values)], scope=scope))]
+
+
+def _follows_namesake(key: str, name: str, stored: VariableSet) -> bool:
+    """Return whether a file passes a project variable on, as in KEY=${KEY}. Setting KEY keeps that reference."""
+    expression = stored.expressions.get(plain_key(key))
+    return (
+        expression is not None and name in expression.references.values() and name in project_variables(stored.values)
+    )
+
+
+def _expand(values: Mapping[str, str], expressions: Expressions, keys: Collection[str]) -> dict[str, str]:
+    expanded = expand_dependents(with_plain_keys(values), expressions, keys)
+    return {key: expanded[plain_key(key)] for key in values}
+
+
+def _adapt_to_managers(view: StoreView, variables: VariableSet) -> VariableSet:
+    """Leave out what an older manager would drop. Raises Conflict if it would mix the variables of env files."""
+    values = variables.values
     if not all(map(is_project_key, values)):
         check_managers_support(view, ENV_FILES, "importing the env files of services")
     elif find_outdated_manager(view, ENV_FILES):
         values = project_variables(values)
+    return variables._replace(values=values)
 
-    stored = read_stored_variables(view, stack, vault)
-    if values == stored:
-        return []
-    check_stored_variables(values)
+
+def _create_record(view: StoreView, stack: str) -> StackVariables:
+    check_managers_support(view, STACK_VARIABLES, "stored variables")
+    find_stack(view, stack)  # rejects a name that differs from a stack's only in case
+    return StackVariables(id=random_object_id(), spec=StackSpec(name=stack), scope=VariableScope())
+
+
+def _read_histories(view: StoreView, stack: str, vault: Vault) -> dict[str, ExpressionHistory]:
     record = find_stack_variables(view, stack)
     if record is None:
-        check_managers_support(view, STACK_VARIABLES, "stored variables")
-        find_stack(view, stack)  # rejects a name that differs from a stack's only in case
-        record = StackVariables(id=random_object_id(), spec=StackSpec(name=stack))
-    if not values:
-        return [DeleteObject(record)]
+        return {}
+    histories = {}
+    for variable in record.variables:
+        if variable.sealed_expressions:
+            with suppress(Unavailable):  # an older leader rotated the key without them
+                encoded = vault.unseal(record.id, variable.sealed_expressions)
+                histories[plain_key(variable.key)] = msgspec.json.decode(encoded, type=ExpressionHistory)
+    return histories
 
-    variables = {variable_key(each.file, each.name): each for each in record.variables}
-    for key, value in values.items():
-        if value != stored.get(key):
-            name = plain_key(key)
-            file = "" if name == key else DOTENV
-            sealed = vault.seal(record.id, value.encode())
-            variables[key] = StoredVariable(name=name, file=file, sealed=sealed, author=author, at=view.now)
-    return [PutObject(replace(record, variables=[variables[key] for key in sorted(values)]))]
+
+def _build_history(stack: str, key: str, old: VariableSet, new: VariableSet) -> ExpressionHistory | None:
+    """All keys are plain. Only inputs that are part of the former value are kept, which bounds their size."""
+    former = old.expressions.get(key)
+    current = new.expressions.get(key)
+    if not former and not current:
+        return None
+    if key not in old.values or old.values[key] == new.values[key]:
+        return ExpressionHistory(current=current)
+
+    referenced = former.references.values() if former else ()
+    inputs = {each: old.values[each] for each in referenced if each in old.values}
+    return ExpressionHistory(
+        current=current,
+        former=former,
+        former_digest=digest_value(stack, key, old.values[key]),
+        former_inputs={
+            each: value for each, value in inputs.items() if value != new.values.get(each) and value in old.values[key]
+        },
+    )

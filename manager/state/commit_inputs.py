@@ -41,13 +41,19 @@ def approve_variables(view: StoreView, stack: Stack) -> list[Change]:
 
 def _record_user(view: StoreView, change: Change, user: str) -> Change:
     match change:
-        case PutObject(object=StackVariables() as record):
+        case PutObject(object=StackVariables() as record) if _changes_variables(view, record):
             return PutObject(replace(record, unapproved_user=user))
         case DeleteObject(object=StackVariables() as record) if _is_followed(view, record.spec.name):
             return PutObject(replace(record, variables=[], unapproved_user=user))  # `${DATA}/` would mount the root
         case PutObject(object=Stack() as stack) if _changes_files_or_images(view, stack):
             return PutObject(replace(stack, unapproved_user=user))
     return change
+
+
+def _changes_variables(view: StoreView, after: StackVariables) -> bool:
+    """Removing a stack only records their scope."""
+    before = view.get(StackVariables, after.id)
+    return before is None or before.variables != after.variables
 
 
 def _is_followed(view: StoreView, name: str) -> bool:

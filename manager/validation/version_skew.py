@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, NamedTuple
 
-from common.compose.variables import is_project_key, variable_key
+from common.compose.variables import is_project_key
 from common.errors import Conflict
 from common.model import (
     BackupTarget,
@@ -105,6 +105,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
         parts.append(f"services in maintenance ({summarize_names(names)})")
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_env_files(view, features)
+    parts += _describe_ignored_references(view, features)
     return " and ".join(parts)
 
 
@@ -121,9 +122,17 @@ def _describe_ignored_env_files(view: StoreView, features: Collection[str]) -> l
     names = [
         record.spec.name
         for record in view.all(StackVariables)
-        if not all(is_project_key(variable_key(each.file, each.name)) for each in record.variables)
+        if not all(is_project_key(each.key) for each in record.variables)
     ]
     return [f"imported env files ({summarize_names(names)})"] if names else []
+
+
+def _describe_ignored_references(view: StoreView, features: Collection[str]) -> list[str]:
+    if MAINTENANCE in features:
+        return []
+    records = view.all(StackVariables)
+    names = [record.spec.name for record in records if any(each.sealed_expressions for each in record.variables)]
+    return [f"references between stored variables ({summarize_names(names)})"] if names else []
 
 
 def deleted_last_gated_object(view: StoreView, event: CommitEvent) -> bool:

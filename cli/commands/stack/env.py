@@ -13,7 +13,7 @@ from cli.api.errors import CliError
 from cli.api.urls import with_query
 from cli.commands.stack.up import wait_for_stack
 from cli.compose.diagnostics import reporting_compose_errors
-from cli.compose.env_import import read_variables_to_import
+from cli.compose.env_import import expand_entries, read_entries_to_import
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
@@ -21,19 +21,21 @@ from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
-from cli.stack.import_target import find_import_target
+from cli.stack.import_target import find_import_target, is_stored_as_project_variables
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.request import STACKS_PATH, deploying_user, stack_api_path
 from cli.stack.selection import select_stack
 from cli.stack.status import warn_about_unreachable_services
 from cli.stack.target import announce_target
-from cli.stack.variables import require_stored_variables
+from cli.stack.variables import require_stored_variables, stored_values_path
 from common.compose.names import STACK_LABEL
 from common.compose.variables import (
     DOTENV,
+    StoredVariables,
     check_variable,
     find_variable_keys,
+    plain_key,
     project_variables,
     split_variable_key,
     variable_key,
@@ -133,15 +135,23 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
     stored = require_stored_variables(session.client, stack)
     shared = project_variables(stored.values)
     target = find_import_target(session.client, stack, stored, file, named)
-    values = read_variables_to_import(file, shared, is_raw=target.is_raw)
+    entries = read_entries_to_import(file, is_raw=target.is_raw)
+    if not named and is_stored_as_project_variables(target, [entry.name for entry in entries], stored):
+        echo(
+            f"The stack's .env keeps standing in for {target.name}. To separate them, pass --as {target.name}.",
+            err=True,
+        )
+        target = target._replace(name="")
+    elif target.name:
+        echo(f"The values stand in for the project's {target.name}", err=True)
+    else:
+        echo("Compose files can refer to the values. To replace an env file with them, pass --as PATH.", err=True)
+    imported = expand_entries(entries, target.name, stored)
+    values = imported.values
 
     before = shared if target.name in ("", DOTENV) else variables_of_file(stored.values, target.name)
     if replaced := [name for name, value in values.items() if before.get(name, value) != value]:
         echo(f"The file replaces the stored values of {', '.join(replaced)}", err=True)
-    if target.name:
-        echo(f"The values stand in for the project's {target.name}", err=True)
-    else:
-        echo("Compose files can refer to the values. To replace an env file with them, pass --as PATH.", err=True)
     differing = [name for name, value in values.items() if shared.get(name, value) != value]
     if differing and target.name not in ("", DOTENV):
         echo(
@@ -149,7 +159,7 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
             f"`shoal env ls --show-values`, and correct the outdated one with `shoal env set {target.name}:NAME` or `.env:NAME`.",
             err=True,
         )
-    _update(session, stack, {"Set": values, "File": target.name}, applies=applies)
+    _update(session, stack, imported.build_update(stored), applies=applies)
 
 
 @click.command(cls=ShoalCommand, examples=["shoal env apply --dry-run", "shoal env apply -p shop"])
@@ -198,19 +208,42 @@ def _read_piped_value() -> str:
 
 
 def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, applies: bool) -> None:
+    verb = "Set" if "Set" in update else "Unset"
+    names = [*update[verb]]
+    if "File" in update:
+        keys = {plain_key(variable_key(update["File"], name)) for name in names}
+    else:
+        stored = require_stored_variables(session.client, stack)
+        with reporting_compose_errors():
+            names = [key for _, key in find_variable_keys(stored.values, names)]
+        keys = {*map(plain_key, names)}
+        _report_references(stored, keys, is_removal=verb == "Unset")
     if applies:
         _wait_until_applied(session, _send_apply(session, stack, update))
         return
 
-    verb = "Set" if "Set" in update else "Unset"
-    keys = [*update[verb]]
-    if "File" not in update:
-        stored = require_stored_variables(session.client, stack).values
-        with reporting_compose_errors():
-            keys = [key for _, key in find_variable_keys(stored, keys)]
     session.client.post(stack_api_path(stack, "variables"), {**update, "By": deploying_user()})
-    echo(f"{verb} {', '.join(keys)} for stack {stack} on context {session.context_name}")
-    echo(_describe_effect(session, stack), err=True)
+    echo(f"{verb} {', '.join(names)} for stack {stack} on context {session.context_name}")
+    _report_effect(session, stack, keys)
+
+
+def _report_references(stored: StoredVariables, keys: set[str], *, is_removal: bool) -> None:
+    for key, referenced in (stored.references or {}).items():
+        changed = ", ".join(sorted(keys.intersection(referenced)))
+        if changed and key not in keys:
+            effect = "keeps its value" if is_removal else "changes too"
+            echo(f"{key} refers to {changed}, and {effect}", err=True)
+        elif key in keys and not is_removal and split_variable_key(key)[1] not in keys.intersection(referenced):
+            echo(f"{key} gets a literal value, and stops following {', '.join(sorted(referenced))}", err=True)
+
+
+def _report_effect(session: CliSession, stack: str, keys: set[str]) -> None:
+    unused = StoredVariables.from_json(session.client.get(f"{stored_values_path(stack)}&unused=1")).unused
+    unused = unused._replace(keys=[key for key in unused.keys if plain_key(key) in keys])
+    for note in unused.describe():
+        echo(f"WARNING: {note}", err=True)
+    if len(unused.keys) < len(keys):
+        echo(_describe_effect(session, stack), err=True)
 
 
 def _describe_effect(session: CliSession, stack: str) -> str:

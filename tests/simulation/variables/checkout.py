@@ -2,8 +2,11 @@
 
 import shlex
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from common.model import Service, Task
 from manager.state.specs import task_spec
@@ -18,6 +21,13 @@ def decline(question: str) -> str:
     """Stand in for input()."""
     sys.stdout.write(question)
     return "n"
+
+
+@contextmanager
+def older_manager() -> Iterator[None]:
+    """Have the client store variables and record templates in the formats of 0.3.0."""
+    with patch("manager.stacks.deployed_variables.find_outdated_manager", return_value="old"):
+        yield
 
 
 class AnyProjectWorld(World):

@@ -2,25 +2,15 @@
 
 import os
 import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from unittest.mock import patch
 
 import pytest
 
 from tests.harness.git_repository import GitRepository
-from tests.simulation.sequences.target import Violation
-from tests.simulation.variables.checkout import Checkout, decline
+from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline, older_manager
 
 TWO_FILES = {"compose.yaml": "services: {web: {image: app, env_file: web.env}, pay: {image: app, env_file: pay.env}}"}
 LOCAL_VALUES = "local values would change it"
-
-
-@contextmanager
-def older_manager() -> Iterator[None]:
-    """Have the client store variables and record templates in the formats of 0.3.0."""
-    with patch("manager.stacks.deployed_variables.find_outdated_manager", return_value="old"):
-        yield
 
 
 def import_two_files(laptop: Checkout, clone: Checkout) -> None:
@@ -53,8 +43,9 @@ def test_older_client_is_refused_if_it_would_ignore_an_imported_value(laptop: Ch
     assert len(laptop.stored()) == 1
 
     laptop.shoal("env import app.env")
-    with pytest.raises(Violation, match="has separate variables"):
-        laptop.stored()
+    with patch("cli.stack.variables.stored_values_path", return_value=f"{STACK_PATH}/variables/values"):
+        assert "has separate variables" in laptop.shoal("up -d", 1)
+    assert len(laptop.stored()) == 1  # its rollback reads them
 
 
 @pytest.mark.parametrize("file", [".env", "app.env"])
@@ -90,7 +81,7 @@ def test_value_that_is_cut_at_a_dollar_sign_is_reported(laptop: Checkout) -> Non
 
 
 @pytest.mark.parametrize("had_file", [True, False])
-def test_service_of_an_older_release_keeps_its_values_and_gets_no_others(
+def test_service_of_an_older_release_keeps_its_values_and_gets_new_ones(
     laptop: Checkout, clone: Checkout, had_file: bool
 ) -> None:
     tracked = {"compose.yaml": "services: {web: {image: app, env_file: app.env}}"}
@@ -100,12 +91,11 @@ def test_service_of_an_older_release_keeps_its_values_and_gets_no_others(
         laptop.shoal("env import app.env")
         (laptop if had_file else clone).shoal("up --wait")
 
-    clone.shoal("env set PAYMENT_KEY=2")
     for checkout in (clone, laptop, clone):
         checkout.shoal("up --wait")
     assert clone.revision() == 1
-    clone.shoal("env set KEY=3 --apply")
-    assert clone.environment() == {"KEY": "3"}
+    clone.shoal("env set KEY=3 FEATURE=on --apply")
+    assert clone.environment() == {"KEY": "3", "FEATURE": "on"}
 
 
 def test_files_that_an_older_release_mixed_stop_a_clone(laptop: Checkout, clone: Checkout) -> None:

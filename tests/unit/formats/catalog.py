@@ -312,6 +312,7 @@ MESSAGES: dict[str, Any] = {
     "container location": common.net.tunnel_api.ContainerLocation,
     "container lookup response": worker.api.tunnel.listing._ContainerRef,
     "node usage sample": worker.engine.resource_usage.UsageSample,
+    "variable expressions": common.model.variables.ExpressionHistory,
     "variables update": common.model.variables.VariablesUpdate,
     "Git fetch request": common.protocol.gitops_api.PollRepositoryRequest,
     "Git fetch response": _GitFetchResponse,

@@ -104,6 +104,8 @@ async def _validate_container(api: Api, body: Json, *, kind: type[Any]) -> None:
 
 async def _update_variables(api: Api, body: Json) -> None:
     send = _post(f"{CLUSTER_API}/stacks/shop/variables")
+    if "Expressions" in body:
+        body = body | {"Set": dict.fromkeys(body["Expressions"], "value")}
     if "Unset" in body:
         await send(api, {"Set": dict.fromkeys(body["Unset"], "value")})
     await send(api, body)
@@ -182,6 +184,7 @@ _LOWER_LIMITS = {
     "WebRoute.redirect_from": InputLimits().routes - 1,
     "Placement.preferences": MAX_PLACEMENT_PREFERENCES,
     "VariablesUpdate.values": MAX_VARIABLES,
+    "VariablesUpdate.expressions": MAX_VARIABLES,
     "VariablesUpdate.unset": MAX_VARIABLES,
     "PutManifest.blobs": MAX_REFERENCES,
     "PutManifest.children": MAX_REFERENCES,

@@ -1,0 +1,72 @@
+"""Tests that stored variables keep their scope, and that users learn about those that miss their target."""
+
+import pytest
+
+from tests.simulation.variables.checkout import Checkout, older_manager
+
+PROJECT = {"compose.yaml": "services: {web: {image: app, env_file: app.env, environment: ['URL=${KEY:-sample}']}}"}
+
+
+@pytest.mark.parametrize("had_file", [True, False])
+def test_shared_file_survives_down_and_another_import(laptop: Checkout, clone: Checkout, had_file: bool) -> None:
+    laptop.write(PROJECT | {"app.env": "KEY=1"})
+    clone.write(PROJECT)
+    with older_manager():
+        laptop.shoal("env import app.env")
+        (laptop if had_file else clone).shoal("up --wait")
+    clone.shoal("down")
+
+    laptop.write({"app.env": "KEY=2\nADDED=1"})
+    laptop.shoal("env import app.env")
+    clone.shoal("up --wait")
+    assert clone.environment() == {"KEY": "2", "URL": "2", "ADDED": "1"}
+
+
+def test_shared_variables_reach_no_service_that_lacked_them(laptop: Checkout, clone: Checkout) -> None:
+    services = [f"{name}: {{image: app, env_file: {name}.env}}" for name in ("web", "pay", "mail")]
+    laptop.write({"compose.yaml": f"services: {{{', '.join(services[:2])}}}"})
+    laptop.write({"web.env": "KEY=web", "pay.env": "CARD=pay", "mail.env": "KEY=mail"})
+    with older_manager():
+        for command in ("env import web.env", "env import pay.env", "up --wait"):
+            laptop.shoal(command)
+    laptop.shoal("down")
+
+    for checkout in (laptop, clone):
+        checkout.write({"compose.yaml": f"services: {{{', '.join(services)}}}"})
+    laptop.shoal("env import mail.env")
+    clone.shoal("up --wait")
+    assert [*map(clone.environment, ("web", "pay", "mail"))] == [{"KEY": "web"}, {"CARD": "pay"}, {"KEY": "mail"}]
+
+
+@pytest.mark.parametrize("remedy", ["env set .env:KEY=hunter2", "env set KEY=sample", "up -d --yes"])
+def test_first_deploy_stops_if_a_default_hides_an_imported_value(laptop: Checkout, remedy: str) -> None:
+    laptop.write(PROJECT | {"app.env": "KEY=hunter2"})
+    laptop.shoal("env import app.env")
+    output = laptop.shoal("up -d", 1)
+    assert "shoal env set .env:KEY" in output
+    assert "hunter2" not in output
+    laptop.shoal(remedy)
+    laptop.shoal("up -d")
+
+
+@pytest.mark.parametrize("file", [".env", "app.env"])
+def test_named_env_file_outranks_its_imported_copy(laptop: Checkout, file: str) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, environment: [A, B]}}", file: "A=1\nB=1"})
+    laptop.shoal(f"env import --as {file} {file}")
+    laptop.write({file: "A=2"})
+    output = laptop.shoal(f"up -d --env-file {file}")
+    assert f"overrides the imported {file} for A" in output
+    assert "do not refer" not in output
+    assert laptop.environment() == {"A": "2", "B": "1"}
+
+
+def test_variable_that_reaches_no_service_is_reported_with_the_files(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}", "app.env": "KEY=1"})
+    laptop.shoal("env import app.env")
+    laptop.shoal("env set DSN=1")
+    for command in ("up --wait", "env set DSN=2", "env set DSN=3 --apply"):
+        output = laptop.shoal(command)
+        assert "`shoal env set app.env:DSN`" in output
+        assert "takes effect" not in output
+    assert "do not refer" not in laptop.shoal("env set app.env:DSN=3")
+    assert "no service has the env file ap.env" in laptop.shoal("env import --as ap.env app.env")
