@@ -19,7 +19,7 @@ from bench.bare_session import BareSession
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
-from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, LogRequest, Peer, ServiceEndpoint
@@ -28,7 +28,6 @@ from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.dialer import ManagerDialer
 from worker.agent.logs import TaskLogSender
-from worker.agent.process_scan import ProcessScan, SharedSockets
 from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.runtime.base import LogLine, LogReader
 
@@ -75,20 +74,8 @@ class HollowHost:
     async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
         pass
 
-    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
-        return []
-
-    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
-        pass
-
-    def list_resolved_vips(self, task_id: str) -> set[str]:
-        return set()
-
-    async def scan_processes(self, task_id: str) -> ProcessScan:
-        return ProcessScan()
-
-    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
-        return SharedSockets()
+    async def list_socket_mounts(self, task_id: str) -> tuple[str, ...]:
+        return ()
 
     async def is_busy(self, task_id: str) -> bool:
         return False

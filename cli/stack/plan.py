@@ -33,6 +33,8 @@ class Step(TypedDict):
     Shown: NotRequired[list[FieldChange]]  # the fields to display
     Restarts: NotRequired[int]
     Order: NotRequired[str]
+    OrderReason: NotRequired[str]
+    PreviousOrder: NotRequired[str]
     FailureAction: NotRequired[str]
     First: NotRequired[int]  # the number of canary tasks
     Why: NotRequired[list[str]]  # the fields that cause the restarts
@@ -99,10 +101,19 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
         first = f", {step['First']} of them first" if step.get("First") else ""
         restart_text = f"will restart{first}: {', '.join(map(escape_control_chars, step.get('Why') or []))}"
         yield f"    {tasks} {'exited and will run again' if action == _RERUN else restart_text}"
-        if order := step.get("Order"):
-            yield f"    order: {order}; on failure: {step['FailureAction']}"
+        if step.get("Order"):
+            yield f"    order: {_format_order(step)}; on failure: {step['FailureAction']}"
     if error := step.get("Trouble"):
         yield f"    {colorize(error, 'red') if should_use_color() else error}"
+
+
+def _format_order(step: Step) -> str:
+    text = step["Order"]
+    if previous := step.get("PreviousOrder"):
+        text += f" (was {previous})"
+    if reason := step.get("OrderReason"):
+        text += f", because {reason}"
+    return text
 
 
 def _format_value(text: str) -> str:

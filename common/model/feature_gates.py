@@ -37,6 +37,7 @@ BASELINE_FEATURES = (
 )  # fmt: skip
 
 BACKEND_PORTS = "backend ports"  # an older node would drop `Task.backend_ports`
+PORT_HOLDS = "port holds"  # an older node would hold all ports of a VIP, and require all of `Task.backend_ports`
 OPERATIONS = "managed operations"  # an older leader would stop services in any order, and never finish a restore
 DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and would wait for skipped migrations
 STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
@@ -60,6 +61,7 @@ SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
     *BASELINE_FEATURES,
     BACKEND_PORTS,
+    PORT_HOLDS,
     OPERATIONS,
     DEPLOY_PROGRESS,
     STACK_VARIABLES,

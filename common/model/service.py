@@ -492,7 +492,7 @@ class UpdateFallback(Spec, frozen=True, kw_only=True):
 
 
 class UpdateGap(Spec, frozen=True, kw_only=True):
-    """Records that an update has left a backend without a running task. Requests wait for it until it `is_overdue`."""
+    """Records that a replacement has left a service without a running task. Requests wait for it until it `is_overdue`."""
 
     since: datetime
     is_overdue: bool = False
@@ -573,7 +573,8 @@ class Service(Object, frozen=True, kw_only=True):
     - `fallback`: set while `previous_spec` is the last version that worked (manager/state/stable_version.py).
     - `policy`: read it through `service_policy` (manager/state/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
-    - `update_gap`: written only by manager/loops/update_gaps.py.
+    - `listening_ports`: the ports on which its last working task listened.
+    - `update_gap`: like `listening_ports`, written only by manager/loops/update_gaps.py.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
@@ -603,6 +604,7 @@ class Service(Object, frozen=True, kw_only=True):
     maintenance: bool = False
     policy: ServicePolicy | None = None
     restored_ports: list[str] = []
+    listening_ports: tuple[int, ...] = ()
     update_gap: UpdateGap | None = None
     resumes_after_restore: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)

@@ -22,11 +22,7 @@ class UpdatePolicy(Spec, frozen=True, kw_only=True):
 
 
 class BackendRole(Spec, frozen=True, kw_only=True):
-    """Records that an exposed service uses the service, which listened on `ports` before its update.
-
-    `frontends` holds the IDs of the reverse proxies whose routes wait while it has no task. With `holds_ports`, their published
-    ports wait too, because a proxy would not wait at its VIP.
-    """
+    """Holds what version 0.4.0 inferred from a service's traffic. A policy with a role is no longer obeyed."""
 
     frontends: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()

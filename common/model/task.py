@@ -5,7 +5,7 @@ Only managers write `desired_state`. From ACCEPTED on, only the worker writes `s
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import StrEnum
 
 import msgspec
@@ -68,19 +68,21 @@ class ClosedPorts(Spec, frozen=True, kw_only=True):
 
 
 class NetworkUse(Spec, frozen=True, kw_only=True):
-    """Lists the TCP `ports` on which a task listens, and the IDs of the services whose names it has looked up.
+    """Lists the TCP `ports` on which a task listens.
 
     `listening_since` is when it opened the last of these ports and finished starting. The record remains after the task has stopped.
     """
 
     ports: tuple[int, ...] = ()
     listening_since: datetime | None = None
-    upstreams: tuple[str, ...] = ()
-    programs: tuple[str, ...] = ()  # see common/programs.py
+    upstreams: tuple[str, ...] = ()  # only version 0.4.0 writes and reads this field and the next
+    programs: tuple[str, ...] = ()
     socket_mounts: tuple[str, ...] = ()  # targets of the mounts in which it listens on a Unix socket
 
 
-UNIX_SOCKET_PORT = 0  # among a backend's ports, stands for a Unix socket in a mount
+# Shorter than a route's hold and than nginx's connect timeout, so that static files are still served afterward.
+MAX_HOLD_TIME = timedelta(seconds=45)
+UNIX_SOCKET_PORT = 0  # among a service's listening ports, stands for a Unix socket in a mount
 UNKNOWN_EXIT_CODE = 255  # for an exit that was not observed, as after a reboot
 # Managers and clients of version 0.3.0 match these texts. Later ones read `TaskStatus.reason`.
 UNHEALTHY_ERROR = "unhealthy container"  # in `err` of an unhealthy task, whether it was stopped or keeps running
@@ -102,6 +104,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     up_since: datetime | None = None  # extension: when the task became RUNNING
     closed_ports: ClosedPorts | None = None  # extension: see worker/agent/port_watch.py
     network_use: NetworkUse | None = None  # extension: see worker/agent/network_watch.py
+    early_ports: tuple[int, ...] = ()  # extension: the `backend_ports` that are open while the task is not ready yet
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
@@ -150,7 +153,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
     - `project_files`: the stack's generation of each project volume that it mounts.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
-    - `backend_ports`: the ports in its service's `BackendRole`.
+    - `backend_ports`: its service's `listening_ports`. With `backend_ports_optional`, it need not open them to succeed.
 
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
@@ -181,6 +184,7 @@ class Task(Object, frozen=True, kw_only=True):
     inherited_hostname: str = ""
     route_ports: tuple[int, ...] = ()
     backend_ports: tuple[int, ...] = ()
+    backend_ports_optional: bool = False
     project_files: dict[str, FilesGeneration] | None = None
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
 from itertools import islice
@@ -19,21 +19,6 @@ class TcpSocket(NamedTuple):
     local_port: int
     remote_address: IPv4Address | IPv6Address
     inode: int = 0
-
-
-class ConnectionActivity(NamedTuple):
-    """Describes a server's side of a connection. It `owes_response` if the client sent the last data, or has yet to receive some."""
-
-    local_port: int
-    owes_response: bool
-    idle_time: float  # seconds without data in either direction
-    request_age: float  # seconds without data from the client
-    remote_port: int = 0
-    bytes_received: int = 0
-    bytes_sent: int = 0
-
-
-ConnectionFilter = Callable[[ConnectionActivity], bool]
 
 
 def process_net_dir(pid: int) -> Path:

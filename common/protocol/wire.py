@@ -76,7 +76,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
 
     On the ingress network, `ports` are its published ports and `web` its routes. On other networks, `exposed` lists the known ports of
     its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it. `awaits_replacement` means that the
-    last task of the service, or of a backend behind its routes, is being replaced, so requests and connections to the VIP wait as well.
+    last task of the service, or of its only dependency, is being replaced, so requests and connections to the VIP wait as well.
     Containers of the same `stack` prefer this service if others have the same alias.
     """
 
@@ -90,7 +90,8 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     web: list[WebRoute] = []
     scales_from_zero: bool = msgspec.field(name="wakes", default=False)
     awaits_replacement: bool = False
-    holds_ports: bool = False  # new TCP connections to `ports` wait for a backend behind the service
+    holds_ports: bool = False  # new TCP connections to `ports` wait for the service's only dependency
+    held_vip_ports: tuple[int, ...] = ()  # the TCP ports on which the VIP waits; version 0.4.0 holds all
     backends: list[Backend] = []
     stack: str = ""
 

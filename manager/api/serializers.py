@@ -73,6 +73,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "import_node",
         "unpublished",
         "restored_ports",
+        "listening_ports",
         "update_gap",
         "policy",
         "respecified_at",
@@ -200,7 +201,7 @@ def _description_json(raw: Json) -> Json:
 
 
 def _task_status_json(view: StoreView, task: Task) -> Json:
-    status = replace(reported_task_status(task), dns_name="", volume_paths=None, network_use=None)
+    status = replace(reported_task_status(task), dns_name="", volume_paths=None, network_use=None, early_ports=())
     raw = to_json(
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )

@@ -13,11 +13,12 @@ from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Network, Node, PortConfig, Service, Task, TaskState
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
+from common.model.task import UNIX_SOCKET_PORT
 from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
-from manager.state.backends.hold import are_ports_held, awaits_backend, frontend_ids, is_backend, is_backend_held
+from manager.state.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
 from manager.state.maintenance import apply_maintenance
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
@@ -49,7 +50,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         return None
     backends = list(_backends(view, service, network_id, is_ingress=network.spec.ingress))
     holds_routes = bool(web) and _are_routes_held(view, service, backends)
-    holds_vip = not network.spec.ingress and is_backend_held(view, service)
+    held_vip_ports = () if network.spec.ingress else _find_held_vip_ports(view, service)
     return ServiceEndpoint(
         service_id=service.id,
         service_name=service.spec.name,
@@ -60,8 +61,9 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=[apply_maintenance(service, route) for route in web],
         scales_from_zero=bool(web) and wakes_on_request(service.spec) and not service.stopped,
-        awaits_replacement=holds_routes or holds_vip,
-        holds_ports=bool(ports) and are_ports_held(view, service),
+        awaits_replacement=holds_routes or bool(held_vip_ports),
+        held_vip_ports=held_vip_ports,
+        holds_ports=bool(ports) and awaits_sole_dependency(view, service),
         backends=backends,
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )
@@ -69,17 +71,26 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
 
 def _are_routes_held(view: StoreView, service: Service, backends: list[Backend]) -> bool:
     if any(backend.ready for backend in backends):
-        return awaits_backend(view, service)
+        return awaits_sole_dependency(view, service)
     return is_replacing_task(view, service)
 
 
-def endpoints_affected_by_backend(view: StoreView, service: Service) -> Iterable[str]:
-    """Yield the IDs of the endpoints that hold requests while the service is updated, if it is a backend."""
-    if not is_backend(service):
+def _find_held_vip_ports(view: StoreView, service: Service) -> tuple[int, ...]:
+    return tuple(port for port in find_held_ports(view, service) if port != UNIX_SOCKET_PORT)
+
+
+def without_port_holds(endpoint: ServiceEndpoint) -> ServiceEndpoint:
+    """Return the endpoint for version 0.4.0, which holds the whole VIP. A task that has started may need its own name."""
+    has_started = any(backend.started for backend in endpoint.backends)
+    return replace(endpoint, held_vip_ports=(), awaits_replacement=not has_started)
+
+
+def endpoints_affected_by_hold(view: StoreView, service: Service) -> Iterable[str]:
+    """Yield the IDs of the endpoints that hold requests while the service is replaced."""
+    if not service.listening_ports:
         return
-    for id in (service.id, *frontend_ids(service)):
-        if affected := view.get(Service, id):
-            yield from (endpoint_id(id, network_id) for network_id in networks_of_service(affected))
+    for affected in (service, *find_sole_dependents(view, service)):
+        yield from (endpoint_id(affected.id, network_id) for network_id in networks_of_service(affected))
 
 
 def _ingress_ports(service: Service) -> list[PortConfig]:
@@ -150,7 +161,7 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
     ready = {id for id, task in started.items() if _is_ready(task)}
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
-        is_held = _holds_requests(view, service) if is_ingress else is_backend_held(view, service)
+        is_held = is_ingress and _holds_requests(view, service)
         ready = {id for id, task in started.items() if not is_held or _has_error(task)}
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     service_names = {name.lower() for name in (service.spec.name, *_aliases(view, service, network_id))}

@@ -35,6 +35,7 @@ from common.model.feature_gates import (
     FILE_GENERATIONS,
     IMAGE_COPIES,
     PEER_LIVENESS,
+    PORT_HOLDS,
     RETAINED_DATA,
     SLOT_HOSTNAMES,
     STANDBY_IMAGES,
@@ -45,9 +46,10 @@ from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.state.backends.hold import backend_ports
 from manager.state.foreign_images import find_foreign_images
+from manager.state.holds import backend_ports
 from manager.state.path_files import find_task_generations
+from manager.state.policy import requests_guarded_overlap
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.state.standby import find_standby_groups
@@ -102,6 +104,7 @@ class NodeAssignments:
         self._subscriptions = subscriptions
         self._on_dirty = on_dirty
         self._supports_backend_ports = BACKEND_PORTS in features
+        self._supports_port_holds = PORT_HOLDS in features
         self._supports_file_generations = FILE_GENERATIONS in features
         self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
@@ -250,6 +253,8 @@ class NodeAssignments:
             endpoint = endpoints.without_automatic_route(view, endpoint)
         if endpoint and endpoint.holds_ports and not self._supports_backend_ports:
             endpoint = replace(endpoint, holds_ports=False)
+        if endpoint and endpoint.held_vip_ports and not self._supports_port_holds:
+            endpoint = endpoints.without_port_holds(endpoint)
         return endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
@@ -291,11 +296,10 @@ class NodeAssignments:
         if service is not None:
             files = find_task_generations(view, service, resolved.spec) if self._supports_file_generations else None
             resolved = replace(
-                resolved,
+                self._with_backend_ports(service, resolved),
                 project_files=files,
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
                 route_ports=self._route_ports(service, task),
-                backend_ports=backend_ports(service) if self._supports_backend_ports else (),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),
                 image_copies=service.image_copies if service.image_copies and self._supports_image_copies else None,
@@ -308,6 +312,16 @@ class NodeAssignments:
             # The service was deleted, so keep the spec that was last sent.
             resolved = replace(resolved, spec=sent.spec)
         return resolved
+
+    def _with_backend_ports(self, service: Service, task: Task) -> Task:
+        ports = backend_ports(service)
+        if not ports or not self._supports_backend_ports:
+            return task
+        if requests_guarded_overlap(service.spec):
+            return replace(task, backend_ports=ports)
+        if self._supports_port_holds:
+            return replace(task, backend_ports=ports, backend_ports_optional=True)
+        return task  # version 0.4.0 would fail a release that no longer listens
 
     def _inherited_hostname(self, service: Service, task: Task) -> str:
         if not service.slot_hostnames or not self._supports_slot_hostnames:

@@ -31,8 +31,7 @@ from common.model import (
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_selections import StandbySelections
-from manager.state.backends.hold import backend_ports
-from manager.state.dependencies import is_update_in_progress
+from manager.state.holds import backend_ports
 from manager.state.specs import only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.state.standby import find_service_placements, find_standby_groups, standby_group
 from manager.store.base import ObjectChange, StoreView
@@ -163,8 +162,8 @@ class SubscriptionIndex:
         if (before and before.networks_attachments) or (after and after.networks_attachments):
             self.mark_endpoints_dirty(endpoints.endpoints_affected_by_task(before, after))
             self._mark_peers(peers.peers_affected_by_task(view, before, after))
-        if after is not None and (service := view.get(Service, after.service_id)) and is_update_in_progress(service):
-            self.mark_endpoints_dirty(endpoints.endpoints_affected_by_backend(view, service))
+        if (changed := after or before) and (service := view.get(Service, changed.service_id)):
+            self.mark_endpoints_dirty(endpoints.endpoints_affected_by_hold(view, service))
 
     def _mark_service(self, view: StoreView, change: ObjectChange) -> None:
         self._route_ports.pop(change.object.id, None)
@@ -172,8 +171,8 @@ class SubscriptionIndex:
         networks = dict.fromkeys(id for service in services for id in networks_of_service(service))
         self.mark_endpoints_dirty(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
         for service in services:
-            self.mark_endpoints_dirty(endpoints.endpoints_affected_by_backend(view, service))
-        if backend_ports(services[0]) != backend_ports(services[-1]):
+            self.mark_endpoints_dirty(endpoints.endpoints_affected_by_hold(view, service))
+        if _backend_ports_changed(services[0], services[-1]):
             self._mark_service_tasks(view, change.object.id)
         if len({service.credentials for service in services}) > 1:
             self._mark_credentials(view, change.object.id)
@@ -316,6 +315,12 @@ def _affects_standby(before: Service, after: Service) -> bool:
         or before.image_copies != after.image_copies
         or before.pending_delete != after.pending_delete
     )
+
+
+def _backend_ports_changed(before: Service, after: Service) -> bool:
+    if backend_ports(before) != backend_ports(after):
+        return True
+    return bool(backend_ports(after)) and before.policy != after.policy
 
 
 def _route_ports_changed(before: Service, after: Service) -> bool:

@@ -18,7 +18,7 @@ from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
-from manager.state.policy import serves_requests
+from manager.state.policy import is_exposed, serves_requests
 from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
@@ -187,10 +187,18 @@ class _RollbackPlanner:
         Either that service or the rolled back one must run with the other's files. Only a site takes them from a working service.
         A service that was added together with the files is part of the failed release, and keeps them only if it is a site.
         """
-        if any(map(serves_requests, self._restored.values())):
+        if any(map(self._is_declared_site, self._restored.values())):
             return False
-        keepers = (other for other in stranded if other.previous_spec or serves_requests(other))
+        if any(map(serves_requests, self._restored.values())):  # it may listen only for its metrics
+            keepers = [*filter(self._is_declared_site, stranded)]
+        else:
+            keepers = [other for other in stranded if other.previous_spec or serves_requests(other)]
         return any(_mounted_image(other.spec, volume) == stack.files[volume].image for other in keepers)
+
+    def _is_declared_site(self, service: Service) -> bool:
+        """Return whether the service is exposed, or listens behind an exposed service that depends on it."""
+        dependents = self._view.find(Service, "depends_on", service.spec.name.lower())
+        return serves_requests(service) and any(is_exposed(each.spec) for each in (service, *dependents))
 
     def _record_progress(self, stack: Stack) -> Stack:
         """Record the rollback of the services that had already reached the current revision, or their return to it."""

@@ -310,10 +310,11 @@ class Rollout:
         """When the monitor period of the tasks replaced so far expires, or None if it has expired."""
         monitor = timedelta_from_ns(self.config.monitor)
         done = [slot.done_at for slot in self.slots if slot.done_at]
+        periods = []
         if self._has_trial and done:
-            periods = [(min(done), TRIAL_PERIOD + HANDOVER_PERIOD), (max(done), HANDOVER_PERIOD)]
-        else:
-            periods = [(at, monitor) for at in done]
+            periods += [(min(done), TRIAL_PERIOD + HANDOVER_PERIOD), (max(done), HANDOVER_PERIOD)]
+        if self.config.is_configured or not self._has_trial:
+            periods += [(at, monitor) for at in done]
         deadlines = (pending_deadline(start, length, self._view.now) for start, length in periods)
         return max(filter(None, deadlines), default=None)
 

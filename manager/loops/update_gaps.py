@@ -1,4 +1,4 @@
-"""Times the gap in a backend's stop-first update, so that requests stop waiting for one that is slow or stuck."""
+"""Records the ports on which a service listens, and times the gap in its replacement, so that clients stop waiting for a slow one."""
 
 from __future__ import annotations
 
@@ -7,10 +7,15 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from common.clock import pending_deadline
+from common.compose.runtime_policy import runtime_policy
 from common.model import Service, Task
 from common.model.service import UpdateGap
+from common.model.task import MAX_HOLD_TIME, UNIX_SOCKET_PORT
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
-from manager.state.backends.hold import MAX_HOLD_TIME, is_backend, is_in_update_gap
+from manager.state.dependencies import is_awaited_to_complete, is_rollout_settled
+from manager.state.holds import is_in_update_gap
+from manager.state.slots import is_job
+from manager.state.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 
@@ -28,12 +33,16 @@ class UpdateGapLoop:
         return (subject.service_id,) if classify_task_change(change) in self.kinds else ()
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return [service.id for service in view.all(Service) if service.update_gap or is_backend(service)]
+        return [service.id for service in view.all(Service)]
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         service = view.get(Service, key)
         if service is None:
             return []
+
+        ports = _find_listening_ports(view, service)
+        if ports != service.listening_ports:
+            return [PutObject(replace(service, listening_ports=ports))]
 
         gap = service.update_gap
         if not is_in_update_gap(view, service):
@@ -45,3 +54,21 @@ class UpdateGapLoop:
         if deadline := pending_deadline(gap.since, MAX_HOLD_TIME, view.now):
             return [Requeue(key, deadline)]
         return [PutObject(replace(service, update_gap=replace(gap, is_overdue=True)))]
+
+
+def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
+    """Return the ports that a healthy task reports. The recorded ones stay during an update, and while there is no report."""
+    if (
+        not runtime_policy(service.spec.labels).guards_updates
+        or is_job(service)
+        or is_awaited_to_complete(view, service)
+    ):
+        return ()
+    task = next(tasks_in_phase(view, service, "running"), None)
+    if task is None or service.fallback or not is_rollout_settled(service):
+        return service.listening_ports
+
+    report = task.status.network_use
+    if report is None:  # a task that has passed an update had the time to listen
+        return () if task.settled_at else service.listening_ports
+    return (UNIX_SOCKET_PORT, *report.ports) if report.socket_mounts else report.ports

@@ -29,6 +29,8 @@ class DeployPlanStep(Spec, frozen=True, kw_only=True):
     display_fields: list[FieldChange] = msgspec.field(name="Shown", default_factory=list)
     restarts: int = 0
     order: str = ""
+    order_reason: str = ""
+    previous_order: str = ""  # set if the deploy changes the order
     failure_action: str = ""
     canary_tasks: int = msgspec.field(name="First", default=0)
     restart_causes: list[str] = msgspec.field(name="Why", default_factory=list)

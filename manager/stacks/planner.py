@@ -43,7 +43,7 @@ from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_con
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.serving import find_service_sources
 from manager.stacks.translate import PreparedDeployment
-from manager.stacks.update_warnings import update_config_warnings
+from manager.stacks.update_warnings import inferred_order_warnings, update_config_warnings
 from manager.stacks.volumes import plan_new_volumes
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.legacy_progress import convert_legacy_stack
@@ -126,6 +126,7 @@ def plan_deploy(
     notes += planner.warnings
     notes += maintenance_notes
     notes += update_config_warnings(prepared)
+    notes += inferred_order_warnings(view, prepared)
     if revised != stack:
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)

@@ -35,7 +35,7 @@ from manager.stacks.volumes import volume_driver_options
 from manager.state import pull_credentials
 from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.lookup import node_name
-from manager.state.policy import active_update_policy
+from manager.state.policy import active_update_policy, has_inferred_order, with_policy
 from manager.state.scoped_view import caller_owns_name, view_for_caller
 from manager.state.slots import IdGenerator, is_job, should_task_run
 from manager.state.specs import (
@@ -118,6 +118,8 @@ def plan_service(
     if has_same_spec and not _is_update_stuck(existing):
         kept = existing if existing.spec.labels == updated.spec.labels else updated
         kept = replace(kept, credentials=credentials)
+        if has_inferred_order(kept):
+            kept = with_policy(kept)
         return _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns and not existing.stopped)
 
     step = _describe_update(view, desired, existing, updated)
@@ -356,12 +358,16 @@ def _with_restarts(view: StoreView, step: DeployPlanStep, old: Service, new: Ser
     if not starts_update or not restarts:
         return step
 
+    expected = expected_update_order(view, new)
+    previous = expected_update_order(view, old).order
     canaries = new.spec.canary.tasks if new.canary_state and new.spec.canary else 0
     return replace(
         step,
         restarts=restarts,
         canary_tasks=canaries if canaries < restarts else 0,
-        order=expected_update_order(view, new),
+        order=expected.order,
+        order_reason=expected.reason,
+        previous_order="" if previous == expected.order else previous,
         failure_action=active_update_policy(new).failure_action,
         restart_causes=_find_restart_causes(view, old, new) or ["an unfinished update"],
     )

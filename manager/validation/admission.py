@@ -16,7 +16,6 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, User, Version
 from common.model.service import JobStatus
-from manager.state.backends.detection import find_backend_role
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
@@ -135,16 +134,12 @@ def admit_service_update(
     updated = apply_service_spec(service, spec, in_place=in_place)
     if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
         updated = apply_service_spec(force_new_version(service), spec, in_place=in_place)
-    updated = _with_new_policy(view, service, updated)
+    updated = with_policy(updated)
     updated = replace(advance_job_iteration(view, service, updated), update_status=None)
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
     updated = _with_released_generation(service, with_stable_version(view, service, updated))
     return _wake_to_verify_update(view, service, updated)
-
-
-def _with_new_policy(view: StoreView, before: Service, after: Service) -> Service:
-    return with_policy(after, find_backend_role(view, before, after.spec))
 
 
 def _with_released_generation(before: Service, after: Service) -> Service:
@@ -158,7 +153,7 @@ def _with_released_generation(before: Service, after: Service) -> Service:
 
 def admit_forced_restart(view: StoreView, service: Service) -> Service:
     """Replace all tasks, because a dependency with `restart` was updated. The spec is unchanged, so it is not checked again."""
-    restarted = _with_new_policy(view, service, force_new_version(service))
+    restarted = with_policy(force_new_version(service))
     return with_restart_fallback(view, service, replace(restarted, update_status=None))
 
 
@@ -177,7 +172,7 @@ def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, ident
     spec = _readmit_spec(view, target, service, identity)
     check_image_restorable(view, spec, service.spec)
     version = service.fallback.spec_version if service.fallback else None
-    restored = _with_new_policy(view, service, apply_service_spec(service, spec, restored_version=version))
+    restored = with_policy(apply_service_spec(service, spec, restored_version=version))
     return without_dependency_wait(advance_job_iteration(view, service, restored))
 
 
@@ -208,7 +203,7 @@ def readmit_service(view: StoreView, service: Service) -> Service:
     spec = _readmit_spec(view, service.spec, service, caller.current_caller())
     if is_job(service):
         return replace(service, spec=spec)
-    return replace(_with_new_policy(view, service, apply_service_spec(service, spec)), stopped=service.stopped)
+    return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
 
 
 def _wake_to_verify_update(view: StoreView, before: Service, after: Service) -> Service:
@@ -233,7 +228,7 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
         spec = replace(spec, traefik_middlewares={})
     if is_job(service) or uses_ingress(spec) == uses_ingress(service.spec):
         return replace(service, spec=spec)
-    return replace(_with_new_policy(view, service, apply_service_spec(service, spec)), stopped=service.stopped)
+    return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
 
 
 def _readmit_spec(view: StoreView, stored: ServiceSpec, service: Service, identity: Caller) -> ServiceSpec:

@@ -20,11 +20,10 @@ from common.model import (
     TaskState,
     TaskStatus,
 )
-from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments
 from common.protocol.wire import MembershipUpdate as MembershipMessage
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.process_scan import ProcessScan, SharedSockets
 from worker.runtime.base import LogLine, LogReader
 
 
@@ -117,20 +116,8 @@ class FakeHost:
     async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
         await self._record_call("forward", task_id)
 
-    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
-        return []
-
-    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
-        pass
-
-    def list_resolved_vips(self, task_id: str) -> set[str]:
-        return set()
-
-    async def scan_processes(self, task_id: str) -> ProcessScan:
-        return ProcessScan()
-
-    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
-        return SharedSockets()
+    async def list_socket_mounts(self, task_id: str) -> tuple[str, ...]:
+        return ()
 
     async def is_busy(self, task_id: str) -> bool:
         return False

@@ -78,6 +78,25 @@ async def test_backend_changes_apply_immediately_to_vip_clients() -> None:
             assert await count_responders(two.path, VIP) == {"one": 4, "two": 4}
 
 
+async def test_vip_holds_only_the_listed_ports_and_never_its_own_task() -> None:
+    async with network_testbed() as node:
+        server, client = await start_tasks(node, "10.0.9.5", "10.0.9.6")
+        await node.networks.set_endpoints([make_service_endpoint("10.0.9.5", held_vip_ports=(80,))])
+        for sandbox in (server, client):
+            await dns_lookup(sandbox.path, "web")
+
+        with socket_in(client.path) as waiting:
+            connecting = asyncio.create_task(asyncio.get_running_loop().sock_connect(waiting, (VIP, 80)))
+            for sandbox, port in ((server, 80), (client, 81)):
+                with pytest.raises(ConnectionRefusedError):
+                    await call_greeter(sandbox.path, VIP, port)
+            assert not connecting.done()
+
+            async with greeter(server.path, "server"):
+                await node.networks.set_endpoints([make_service_endpoint("10.0.9.5")])
+                await connecting
+
+
 async def test_vip_is_reachable_without_a_dns_lookup() -> None:
     async with network_testbed() as node:
         (one,) = await start_tasks(node, "10.0.9.5")

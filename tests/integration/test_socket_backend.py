@@ -1,4 +1,4 @@
-"""Tests a release of a backend that its proxy reaches through a Unix socket. Neither service's spec shows what it runs."""
+"""Tests a release of a backend that its proxy reaches through a Unix socket."""
 
 import json
 from pathlib import Path
@@ -35,7 +35,7 @@ def write_project(directory: Path, version: str) -> str:
     shared = {"image": "busybox", "pull_policy": "never", "volumes": volumes}
     exposure = {"ports": ["8081:80"], "x-shoal": {"web": "http://shop.internal:80"}}
     services = {
-        "edge": shared | exposure | {"command": ["sh", "-c", PROXY]},
+        "edge": shared | exposure | {"command": ["sh", "-c", PROXY], "depends_on": ["store"]},
         "store": shared | {"command": ["/usr/bin/python3", "-c", SERVER, version]},
     }
     file = directory / "compose.yaml"

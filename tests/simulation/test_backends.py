@@ -7,13 +7,18 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Service, Task, TaskState
-from common.model.task import NetworkUse
+from common.model.feature_gates import PORT_HOLDS, SUPPORTED_FEATURES
+from common.model.service_policy import BackendRole
+from common.model.task import MAX_HOLD_TIME, NetworkUse
+from common.protocol.wire import ServiceEndpoint
 from common.reasons import Reason
 from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
+from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.stacks.planner import plan_deploy
 from manager.stacks.translate import prepare_deployment
-from manager.state.backends.hold import MAX_HOLD_TIME, awaits_backend, is_backend_held
+from manager.state.holds import awaits_sole_dependency, find_held_ports
+from manager.state.policy import active_update_policy, service_policy
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import CommitEvent, PutObject
@@ -23,18 +28,19 @@ from worker.agent.network_watch import NetworkObservation, merge_network_use
 
 ROUTE = {"x-shoal": {"web": "shop.example.com:80"}}
 UPLOADS = {"volumes": ["uploads:/uploads"]}
+OVERLAP = {"update_config": {"order": "start-first", "failure_action": "rollback"}}
 TICK = 0.5  # seconds
 
 
-def define(listens: str = "9000", uses: str = "", start: float = 3, exits: float = 0, **keys: object) -> dict:
+def define(listens: str = "9000", start: float = 3, exits: float = 0, **keys: object) -> dict:
     """Return a service whose environment tells the simulation how its containers behave."""
-    environment = {"LISTENS": listens, "USES": uses, "START": str(start), "EXITS": str(exits)}
-    environment |= {"RUNS": keys.pop("runs", ""), "SOCKETS": keys.pop("sockets", "")}
+    environment = {"LISTENS": listens, "START": str(start), "EXITS": str(exits)}
+    environment |= {"SOCKETS": keys.pop("sockets", "")}
     deploy = {"labels": {COMPOSE_MODE_LABEL: "true"}, **keys.pop("deploy", {})}
     return {"image": "example", "restart": "always", "environment": environment, "deploy": deploy, **keys}
 
 
-NGINX = define("80", uses="app", start=0, **ROUTE)
+NGINX = define("80", depends_on=["app"], start=0, **ROUTE)
 
 
 class Shop(Simulation):
@@ -65,7 +71,6 @@ class Shop(Simulation):
     def behavior(self, task: Task) -> Behavior:
         container = task_spec(self.view, task).container_spec
         settings = dict(entry.split("=") for entry in container.env)
-        upstreams = tuple(self.named(key).id for key in settings["USES"].split())
         exits_after = float(settings["EXITS"])
         if self.rejects_app and task.service_id == self.named("app").id:
             exits_after = exits_after or float(settings["START"])
@@ -76,8 +81,6 @@ class Shop(Simulation):
             start_time=float(settings["START"]),
             network_use=NetworkUse(
                 ports=tuple(map(int, settings["LISTENS"].split())),
-                upstreams=upstreams,
-                programs=tuple(settings["RUNS"].split()),
                 socket_mounts=tuple(settings["SOCKETS"].split()),
             ),
         )
@@ -87,8 +90,18 @@ class Shop(Simulation):
         self._services |= changed
         deployment = Deployment(project={"services": self._services, "volumes": {"uploads": {}, "data": {}}})
         planned = plan_deploy(self.view, prepare_deployment("shop", deployment), Vault(bytes(32)), ids=self.new_id)
+        self.plan = planned.plan
         self.commit(*planned.changes)
         return {step.name: step.order for step in planned.plan.steps}
+
+    def vip(self) -> ServiceEndpoint:
+        app = self.named("app")
+        return self._subscriptions.endpoint(self.view, endpoint_id(app.id, app.endpoint.virtual_ips[0].network_id))
+
+    def report(self, reason: str = "", **fields: object) -> None:
+        """Change the status of the newest task of `app`."""
+        task = max(self.view.find(Task, "service", self.named("app").id), key=lambda each: each.created_at)
+        self.commit(PutObject(replace(task, status=replace(task.status, **fields).with_reason(reason))))
 
     def finish_update(self) -> str:
         deadline = self.now + timedelta(minutes=5)
@@ -97,7 +110,7 @@ class Shop(Simulation):
             self.advance(TICK)
             app = self.named("app")
             route = self._subscriptions.endpoint(self.view, endpoint_id(self.named("nginx").id, "ingress"))
-            vip = self._subscriptions.endpoint(self.view, endpoint_id(app.id, app.endpoint.virtual_ips[0].network_id))
+            vip = self.vip()
             if route and route.awaits_replacement:
                 assert vip.awaits_replacement
                 self.route_held_time += TICK
@@ -109,80 +122,14 @@ class Shop(Simulation):
 
 
 @pytest.mark.parametrize(
-    "front",
+    "keys",
     [
-        {"nginx": NGINX},
-        {"nginx": NGINX | {"depends_on": ["app"]}},
-        {"nginx": define("80", uses="app", ports=["8080:80"])},
-        {"nginx": define("80", uses="app", ports=[{"target": 80, "published": 8080, "mode": "host"}])},
-        {"nginx": define("80", uses="varnish", **ROUTE), "varnish": define(uses="app")},
+        UPLOADS,
+        {"deploy": {"update_config": {"order": "stop-first"}}},
+        {},
+        {"command": "gunicorn shop"},
+        {"listens": "6379"},
     ],
-    ids=["route", "depends_on", "published port", "host port", "two proxies"],
-)
-def test_stateless_backend_starts_first_while_its_proxy_changes_too(front: dict) -> None:
-    shop = Shop(app=define(), **front)
-    orders = shop.deploy(app=define(image="example:2"), nginx=front["nginx"] | {"image": "example:2"})
-
-    assert orders["shop_app"] == "start-first"
-    assert shop.finish_update() == "completed"
-    assert (shop.downtime, shop.held_time) == (0, 0)
-
-
-@pytest.mark.parametrize(
-    ("name", "service", "client"),
-    [
-        ("mailer", define("9100"), define("80", depends_on=["mailer"], **ROUTE)),
-        ("mailer", define("9100"), define("9090", uses="mailer", image="prom/prometheus", **ROUTE)),
-        ("mailer", define(""), define("80", uses="mailer", **ROUTE)),
-        ("mailer", define(), define("80", uses="mailer")),
-        ("scheduler", define("9100"), define("80", uses="scheduler", **ROUTE)),
-        ("billing", define("8080"), define("80", uses="billing", **ROUTE)),
-        ("billing", define("8080", image="acme/web-app"), define("80", uses="billing", **ROUTE)),
-        ("app", define(command='sh -c "celery -A shop beat"'), NGINX | {"image": "nginx"}),
-        ("app", define(command="php artisan queue:work"), NGINX | {"image": "nginx"}),
-        ("sessions", define("6379"), define("80", uses="sessions", **ROUTE)),
-        ("sessions", define("7000", image="bitnami/redis:7"), define("80", uses="sessions", **ROUTE)),
-        ("sessions", define("7000", command=["/bin/memcached"]), define("80", uses="sessions", **ROUTE)),
-        ("sessions", define("7000", image="declares-volume"), define("80", uses="sessions", **ROUTE)),
-    ],
-)
-def test_workers_and_data_stores_stop_first(name: str, service: dict, client: dict) -> None:
-    shop = Shop(**{name: service, "site": client})
-    assert shop.deploy(**{name: service | {"user": "other"}})[f"shop_{name}"] == "stop-first"
-
-
-@pytest.mark.parametrize(
-    ("name", "command", "client_image"),
-    [
-        ("billing", "billing", "caddy:2"),
-        ("api", "node index.js", "example"),
-        ("billing", 'sh -c "wait-for db && gunicorn --workers 2 -k uvicorn.workers.UvicornWorker shop"', "example"),
-    ],
-)
-def test_recognized_server_starts_first(name: str, command: str, client_image: str) -> None:
-    shop = Shop(**{name: define(command=command), "site": define("80", uses=name, image=client_image, **ROUTE)})
-    assert shop.deploy(**{name: define(command=command, user="other")})[f"shop_{name}"] == "start-first"
-
-
-@pytest.mark.parametrize(("upstreams", "is_held"), [("wiki", True), ("app wiki", False)])
-def test_route_of_a_shared_proxy_does_not_wait_for_a_secondary_service(upstreams: str, is_held: bool) -> None:
-    shop = Shop(nginx=define("80", uses=upstreams, **ROUTE), app=define(), wiki=define(**UPLOADS))
-    shop.deploy(wiki=define(image="example:2", **UPLOADS))
-    shop.advance(1)
-    assert is_backend_held(shop.view, shop.named("wiki"))
-    assert awaits_backend(shop.view, shop.named("nginx")) == is_held
-
-
-def test_site_keeps_serving_while_only_calls_to_an_internal_service_wait() -> None:
-    shop = Shop(nginx=define("80", uses="site", **ROUTE), site=define(uses="app"), app=define(**UPLOADS))
-    shop.deploy(app=define(image="example:2", **UPLOADS))
-    assert shop.finish_update() == "completed"
-    assert shop.held_time == shop.downtime > 0
-    assert shop.route_held_time == 0
-
-
-@pytest.mark.parametrize(
-    "keys", [UPLOADS, {"deploy": {"update_config": {"order": "stop-first"}}}, {"command": "/jobs-board"}]
 )
 def test_requests_wait_while_a_backend_stops_first(keys: dict) -> None:
     shop = Shop(nginx=NGINX, app=define(**keys))
@@ -271,39 +218,111 @@ def test_published_service_stops_first_only_with_strong_evidence(keys: dict, ord
     assert shop.deploy(jobs=service | {"user": "other"})["shop_jobs"] == order
 
 
-@pytest.mark.parametrize(("programs", "order"), [("nginx", "start-first"), ("fpm nginx php", "stop-first")])
-def test_built_proxy_is_recognized_by_its_programs(programs: str, order: str) -> None:
-    shop = Shop(edge=define("80", uses="store", runs=programs, **ROUTE), store=define())
-    assert shop.deploy(store=define(user="other"))["shop_store"] == order
+@pytest.mark.parametrize(("exits", "outcome"), [(0, "completed"), (1, "rollback_completed")])
+def test_one_line_removes_the_pause(exits: int, outcome: str) -> None:
+    shop = Shop(nginx=NGINX, app=define())
+    assert shop.deploy(app=define(image="example:2", exits=exits, deploy=OVERLAP))["shop_app"] == "start-first"
+    (step,) = [each for each in shop.plan.steps if each.order]
+    assert (step.previous_order, step.order_reason) == ("stop-first", "its update_config decides")
+    assert active_update_policy(shop.named("app")).has_trial
+    assert service_policy(shop.named("app")).rollback.order == "start-first"
+
+    assert shop.finish_update() == outcome
+    assert (shop.downtime, shop.held_time) == (0, 0)
+
+
+def test_trial_does_not_shorten_a_configured_monitor_period() -> None:
+    deploy = {"update_config": OVERLAP["update_config"] | {"monitor": "30s"}}
+    shop = Shop(nginx=NGINX, app=define(deploy=deploy))
+    started_at = shop.now
+    shop.deploy(app=define(image="example:2", deploy=deploy))
+    assert shop.finish_update() == "completed"
+    assert shop.now - started_at > timedelta(seconds=30)
+
+
+@pytest.mark.parametrize("deploy", [{}, OVERLAP])
+def test_drain_before_the_first_update_refuses_no_connection(deploy: dict) -> None:
+    shop = Shop(app=define(deploy=deploy))
+    shop.add_node("other")
+    shop.set_node("node", availability="drain")
+    shop.advance(1)
+    assert shop.vip().held_vip_ports == (() if deploy else (9000,))
+    assert bool(shop.running(shop.named("app").id)) == bool(deploy)
 
 
 @pytest.mark.parametrize(
-    ("proxy", "backend", "is_held"),
+    ("state", "reason", "held"),
     [
-        ({"uses": "store"}, {}, True),
-        ({"uses": "store wiki"}, {"runs": "gunicorn python"}, True),
-        ({"uses": "store wiki", "runs": "caddy"}, {}, True),
-        ({"uses": "wiki", "volumes": ["uploads:/run/store:ro"]}, {"listens": "", "sockets": "/uploads"}, True),
-        ({"volumes": ["data:/uploads"]}, {"listens": "", "sockets": "/uploads"}, False),
-        (UPLOADS, {"listens": "", "sockets": "/uploads", "runs": "celery"}, False),
-        ({"depends_on": ["store"]}, {"runs": "puma", "deploy": {"endpoint_mode": "dnsrr"}}, True),
+        (TaskState.RUNNING, Reason.RESTARTING, (9000,)),
+        (TaskState.SHUTDOWN, "", (9000,)),
+        (TaskState.FAILED, Reason.NONZERO_EXIT, ()),
     ],
-    ids=["only backend", "built server", "short timeout", "socket", "private socket", "worker's socket", "dnsrr"],
+    ids=["restart", "reboot", "crash"],
 )
-def test_route_waits_for_a_backend_of_any_name(proxy: dict, backend: dict, is_held: bool) -> None:
-    store = define(**backend, **UPLOADS)
-    shop = Shop(edge=define("80", **{"runs": "nginx"} | proxy, **ROUTE), store=store, wiki=define())
-    assert shop.deploy(store=store | {"user": "other"})["shop_store"] == "stop-first"
+def test_connections_wait_only_after_a_planned_stop(state: TaskState, reason: str, held: tuple[int, ...]) -> None:
+    shop = Shop(app=define())
+    shop.report(reason, state=state, healthy=False)
+    assert shop.vip().held_vip_ports == held
     shop.advance(1)
-    assert awaits_backend(shop.view, shop.named("edge")) == is_held
+    assert shop.vip().held_vip_ports == held
 
 
-@pytest.mark.parametrize(("program", "is_held"), [("caddy", True), ("nginx", False)])
-def test_published_port_waits_only_if_the_proxy_would_time_out(program: str, is_held: bool) -> None:
-    shop = Shop(edge=define("443", uses="app", runs=program, ports=["8443:443"]), app=define(**UPLOADS))
-    ingress = endpoint_id(shop.named("edge").id, "ingress")
-    shop.deploy(app=define(image="example:2", **UPLOADS))
+def test_port_is_released_when_it_opens_although_the_task_is_not_ready() -> None:
+    shop = Shop(app=define("9092 9093"))
+    shop.deploy(app=define("9092 9093", start=30))
     shop.advance(1)
-    assert build_service_endpoint(shop.view, ingress).holds_ports == is_held
+    shop.report(early_ports=(9093,))
+    assert shop.vip().held_vip_ports == (9092,)
+    assert [backend.ready for backend in shop.vip().backends] == [True]
+
+
+@pytest.mark.parametrize("listener", [{}, {"listens": "", "sockets": "/uploads"}], ids=["port", "socket"])
+@pytest.mark.parametrize("dependencies", [[], ["app"], ["app", "wiki"], ["wiki"]])
+def test_exposed_service_waits_only_for_its_sole_dependency(dependencies: list[str], listener: dict) -> None:
+    app = define(**listener, **UPLOADS)
+    shop = Shop(edge=define("80", depends_on=dependencies, ports=["8080:80"], **ROUTE), app=app, wiki=define())
+    shop.deploy(app=app | {"user": "other"})
+    shop.advance(1)
+    ingress = build_service_endpoint(shop.view, endpoint_id(shop.named("edge").id, "ingress"))
+    assert find_held_ports(shop.view, shop.named("app"))
+    assert ingress.holds_ports == ingress.awaits_replacement == (dependencies == ["app"])
+
     shop.advance(5)
-    assert not build_service_endpoint(shop.view, ingress).holds_ports
+    assert not awaits_sole_dependency(shop.view, shop.named("edge"))
+
+
+@pytest.mark.parametrize(("listens", "recorded"), [("8000", (8000,)), ("", ())])
+def test_ports_of_a_release_are_recorded_once_it_has_succeeded(listens: str, recorded: tuple[int, ...]) -> None:
+    shop = Shop(nginx=NGINX, app=define())
+    shop.deploy(app=define(listens))
+    shop.advance(4)
+    assert shop.named("app").listening_ports == (9000,)
+    shop.finish_update()
+    assert shop.named("app").listening_ports == recorded
+
+
+def test_inferred_order_is_ignored_and_the_first_plan_says_so() -> None:
+    shop = Shop(nginx=NGINX, app=define())
+    app = shop.named("app")
+    tasks = shop.running(app.id)
+    update = replace(app.policy.update, order="start-first")
+    shop.commit(
+        PutObject(replace(app, policy=replace(app.policy, update=update, backend=BackendRole(can_overlap=True))))
+    )
+    assert service_policy(shop.named("app")).update.order == "stop-first"
+
+    for is_first in (True, False):
+        shop.deploy()
+        shop.advance(10)
+        assert ("changes from start-first to stop-first" in "".join(shop.plan.notes)) == is_first
+    assert shop.running(app.id) == tasks
+
+
+def test_older_worker_neither_requires_optional_ports_nor_blocks_a_started_task() -> None:
+    shop = Shop(app=define())
+    shop.deploy(app=define(start=30))
+    shop.advance(1)
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, {*SUPPORTED_FEATURES} - {PORT_HOLDS})
+    sent = node.take_snapshot(shop.view)
+    assert {task.backend_ports for task in sent.tasks.values()} == {()}
+    assert {(each.awaits_replacement, each.held_vip_ports) for each in sent.endpoints.values()} == {(False, ())}

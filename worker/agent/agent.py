@@ -56,12 +56,7 @@ class TaskAgent:
             self._executor.forward_bound_ports,
         )
         self._loading_watcher = LoadingWatcher(self._reconciler.list_loading_tasks, host.is_busy, self._report_activity)
-        self._network_watcher = NetworkUseWatcher(
-            host,
-            self._reconciler.list_networked_tasks,
-            lambda: self._assignments.endpoints.values(),
-            self._report_network_use,
-        )
+        self._network_watcher = NetworkUseWatcher(host, self._reconciler.list_networked_tasks, self._report_network_use)
         self._state_changed = asyncio.Event()
         self._wait_drained = wait_drained
 

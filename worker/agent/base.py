@@ -14,9 +14,8 @@ import msgspec
 
 from common.model import NodeDescription, PortConfig, Task
 from common.model.node import TLSInfo
-from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket
+from common.net.tcp_sockets import TcpSocket
 from common.protocol.wire import Assignments, LogRequest, MembershipUpdate
-from worker.agent.process_scan import ProcessScan, SharedSockets
 from worker.runtime.base import LogLine, LogReader
 
 
@@ -34,6 +33,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     pid: int = 0
     exit_code: int = 0
     health: str = ""
+    is_stopping: bool = False  # for a user or a shutdown of the host
     oom_killed: bool = False
     ports: tuple[PortConfig, ...] = ()  # bound host-mode ports
     web_port: int = 0  # the exposed TCP port, if there is exactly one
@@ -71,20 +71,8 @@ class TaskContainerHost(Protocol):
     async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
         """Deliver routes and published ports to a listener on another network than ingress. Idempotent."""
 
-    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
-        """Describe the container's connections. Raises OSError if it has no network namespace."""
-
-    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
-        """Reset the selected connections. `selects` runs in another thread."""
-
-    def list_resolved_vips(self, task_id: str) -> set[str]:
-        """Return the VIPs that the container has looked up in DNS."""
-
-    async def scan_processes(self, task_id: str) -> ProcessScan:
-        """Describe what the container runs at this moment."""
-
-    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
-        """Describe the container's Unix sockets in its writable mounts."""
+    async def list_socket_mounts(self, task_id: str) -> tuple[str, ...]:
+        """Return the targets of the writable mounts in which the container listens on a Unix socket."""
 
     async def is_busy(self, task_id: str) -> bool:
         """Return whether the container is using or waiting for a processor or a disk at this moment."""

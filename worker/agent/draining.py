@@ -6,6 +6,9 @@ response within DRAIN_TIMEOUT, the task is stopped anyway.
 
 Requests in progress are counted in the task's own network namespace, which covers the proxies of all nodes, including replaced
 HAProxy processes. The proxies close their idle connections to the task (worker/proxy/servers.py).
+
+Connections from other services cannot be counted, because an idle one looks like a slow response. They get VIP_DRAIN_TIME, and the
+application finishes them after its stop signal.
 """
 
 from __future__ import annotations
@@ -17,18 +20,15 @@ from ipaddress import ip_interface
 
 from common.aio.singleflight import Singleflight
 from common.model import SECOND, Task
-from common.net.tcp_sockets import ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, ConnectionActivity, TcpSocket
+from common.net.tcp_sockets import ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
 from common.protocol import wire
-from worker.agent.base import TaskContainerHost
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 
 DRAIN_TIMEOUT = 6.0  # seconds; longer than managers take to respond
 REQUEST_POLL_INTERVAL = 0.1  # seconds
 # seconds; the proxy holds new requests for a minute, which one open WebSocket must not use up
 MAX_WAIT_WHILE_HELD = 20.0
-MIN_IDLE_TIME = 2.0  # seconds of silence after which a response on a pooled connection counts as complete
-MIN_PAUSE_BETWEEN_REQUESTS = 0.02  # seconds
-PROXY_TRANSIT_TIME = 0.5  # seconds for a request that has passed the route to reach the backend
+VIP_DRAIN_TIME = 1.0  # seconds for the last connections from other services to be accepted
 _ACTIVE_STATES = (SYN_RECEIVED, ESTABLISHED, FIN_WAIT1)  # in FIN_WAIT1, the end of a response may still be unsent
 
 Send = Callable[[wire.Message], Awaitable[None]]
@@ -65,69 +65,6 @@ async def wait_for_requests(
         async with asyncio.timeout(limit):
             while any(map(is_request, await list_connections())):  # noqa: ASYNC110 (there is no event to wait for)
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
-
-
-async def wait_for_backend_requests(host: TaskContainerHost, task: Task, limit: float) -> None:
-    """Wait until a backend has responded to its clients, for at most `limit` seconds.
-
-    A proxy's pooled connections stay open, so their traffic decides. If they keep bringing new requests, each is closed between two
-    requests, which sends the proxy to another task. That includes the pool's spare connections, which the proxy would use next.
-
-    A pause in a streamed response looks like its end, so nothing is closed once the task has been seen to stream.
-    """
-    clock = asyncio.get_running_loop().time
-    closes_from = clock() + MIN_IDLE_TIME
-    is_pool_in_use = False
-    is_streaming = False
-    previous: list[ConnectionActivity] = []
-
-    def can_close(connection: ConnectionActivity) -> bool:
-        return connection.local_port in task.backend_ports and _is_between_requests(connection)
-
-    with suppress(TimeoutError, OSError):  # the container may have exited
-        async with asyncio.timeout(limit):
-            while True:
-                activity = await host.list_connection_activity(task.id)
-                connections = [each for each in activity if each.local_port in task.backend_ports]
-                is_pool_in_use |= clock() >= closes_from and any(map(_has_recent_request, connections))
-                is_streaming |= _has_resumed_response(previous, connections)
-                previous = connections
-
-                if is_pool_in_use and not is_streaming:
-                    await host.abort_connections(task.id, can_close)
-                if all(map(_is_idle, connections)):
-                    return
-                await asyncio.sleep(REQUEST_POLL_INTERVAL)
-
-
-async def wait_for_socket_requests(host: TaskContainerHost, task: Task, limit: float) -> None:
-    """Wait until a backend's Unix sockets have no connections. The kernel does not show if one is idle, so a pool uses up `limit`."""
-    with suppress(TimeoutError, OSError):
-        async with asyncio.timeout(limit):
-            await asyncio.sleep(PROXY_TRANSIT_TIME)
-            while (await host.read_shared_sockets(task.id)).has_connections:  # noqa: ASYNC110 (there is no event)
-                await asyncio.sleep(REQUEST_POLL_INTERVAL)
-
-
-def _has_resumed_response(before: Iterable[ConnectionActivity], after: Iterable[ConnectionActivity]) -> bool:
-    """Return whether a connection that seemed to be between requests has sent more data without a new request."""
-    sent = {(each.remote_port, each.bytes_received): each.bytes_sent for each in before if _is_between_requests(each)}
-    return any(each.bytes_sent > sent.get((each.remote_port, each.bytes_received), each.bytes_sent) for each in after)
-
-
-def _is_idle(connection: ConnectionActivity) -> bool:
-    return not connection.owes_response and connection.idle_time >= MIN_IDLE_TIME
-
-
-def _has_recent_request(connection: ConnectionActivity) -> bool:
-    return connection.request_age < MIN_IDLE_TIME
-
-
-def _is_between_requests(connection: ConnectionActivity) -> bool:
-    if connection.owes_response or not _has_recent_request(connection):
-        return _is_idle(connection)
-    # Equal times can mean that the next request followed the response within one clock tick.
-    return connection.request_age > connection.idle_time >= MIN_PAUSE_BETWEEN_REQUESTS
 
 
 class ConnectionDrainer:

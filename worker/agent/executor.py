@@ -26,10 +26,9 @@ from common.protocol.wire import Assignments
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.draining import (
+    VIP_DRAIN_TIME,
     request_wait_limit,
-    wait_for_backend_requests,
     wait_for_requests,
-    wait_for_socket_requests,
 )
 from worker.agent.metrics import SessionMetrics
 from worker.agent.readiness import UNIX_LISTENER
@@ -107,7 +106,7 @@ class TaskActionExecutor:
         return TaskActionResult(action=action)
 
     async def wait_for_requests(self, task_id: str, ports: Sequence[int], timeout: int | None = None) -> None:
-        """Wait until the task has responded to the requests in progress on `ports`, and to those of its frontends.
+        """Wait until the task has responded to the requests in progress on `ports`, and briefly for other services.
 
         See `request_wait_limit` for `timeout`.
         """
@@ -121,9 +120,7 @@ class TaskActionExecutor:
         if ports:
             waits.append(wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit))
         if task.backend_ports:
-            waits.append(wait_for_backend_requests(self.host, task, limit))
-        if UNIX_SOCKET_PORT in task.backend_ports:
-            waits.append(wait_for_socket_requests(self.host, task, limit))
+            waits.append(asyncio.sleep(min(VIP_DRAIN_TIME, limit)))
         await asyncio.gather(*waits)
 
     async def forward_bound_ports(self, task_id: str, ports: Collection[int], listeners: Sequence[TcpSocket]) -> bool:
@@ -148,7 +145,7 @@ class TaskActionExecutor:
 
     async def _has_shared_socket(self, task_id: str) -> bool:
         with suppress(OSError):  # the next check tries again
-            return bool((await self.host.read_shared_sockets(task_id)).mounts)
+            return bool(await self.host.list_socket_mounts(task_id))
         return False
 
     async def _retry_until_done(self, action: TaskAction) -> ObservedContainer | None:

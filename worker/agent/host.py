@@ -15,7 +15,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, NotFound, ShoalError
 from common.model import PortConfig, Task
 from common.model.container import PortBinding
-from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter, TcpSocket, process_net_dir, read_tcp_sockets
+from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
 from common.project_paths import CONFIG_FILE, PATH_KIND_LABEL
 from common.protocol.wire import Assignments, LogRequest
 from common.settings import DaemonSettings
@@ -33,11 +33,11 @@ from worker.agent.images import ensure_task_images
 from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
-from worker.agent.process_scan import ProcessScan, SharedSockets, read_shared_sockets, scan_processes
 from worker.agent.project_mounts import ProjectMountPreparer
 from worker.agent.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
+from worker.agent.unix_sockets import list_socket_mounts
 from worker.agent.web_port import default_web_port
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
@@ -187,31 +187,14 @@ class EngineTaskHost:
             await self.networks.forward_ingress_port(container_id, listener)
             forwarded.add(listener)
 
-    async def list_connection_activity(self, task_id: str) -> list[ConnectionActivity]:
-        container_id = self._container_ids.get(task_id)
-        return await self.networks.task_connections.list_activity(container_id) if container_id else []
-
-    async def abort_connections(self, task_id: str, selects: ConnectionFilter) -> None:
-        if container_id := self._container_ids.get(task_id):
-            await self.networks.task_connections.abort(container_id, selects)
-
-    def list_resolved_vips(self, task_id: str) -> set[str]:
-        return self.networks.list_resolved_vips(self._container_ids.get(task_id, ""))
-
-    async def scan_processes(self, task_id: str) -> ProcessScan:
+    async def list_socket_mounts(self, task_id: str) -> tuple[str, ...]:
         container = self._find_running(task_id)
         if container is None:
-            return ProcessScan()
-        return await asyncio.to_thread(lambda: scan_processes(_list_pids(container)))
-
-    async def read_shared_sockets(self, task_id: str) -> SharedSockets:
-        container = self._find_running(task_id)
-        if container is None:
-            return SharedSockets()
+            return ()
         targets = [point.destination for point in container.record.mounts if _can_hold_data(point)]
         if not targets:
-            return SharedSockets()
-        return await asyncio.to_thread(read_shared_sockets, container.state.pid, targets)
+            return ()
+        return await asyncio.to_thread(list_socket_mounts, container.state.pid, targets)
 
     async def is_busy(self, task_id: str) -> bool:
         container = self._find_running(task_id)
@@ -323,6 +306,7 @@ class EngineTaskHost:
             pid=state.pid,
             exit_code=state.exit_code,
             health=health,
+            is_stopping=stopping,
             oom_killed=state.oom_killed,
             ports=self._host_ports(id),
             web_port=default_web_port(container.config.exposed_ports, container.labels),

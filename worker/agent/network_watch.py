@@ -1,7 +1,7 @@
-"""Reports the ports on which each `shoal up` task listens, and the services that it has looked up.
+"""Reports the ports and Unix sockets on which each `shoal up` task listens.
 
-Managers derive from this which services are backends, and when a dependency has started. Lookups are in memory and are checked in
-every round. Reading sockets is expensive, so that becomes less frequent as a task gets older.
+Managers record them for the task's replacement, and derive when a dependency has started. Reading sockets is expensive, so it becomes
+less frequent as a task gets older.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.model.task import NetworkUse
-from common.protocol.wire import ServiceEndpoint
 from worker.agent.base import TaskContainerHost
 
 CHECK_INTERVAL = 0.5  # seconds
@@ -27,11 +26,9 @@ STARTUP_ROUNDS = 180  # after these, a busy task is assumed to be serving
 
 
 class NetworkObservation(NamedTuple):
-    """Holds the result of a scan, or new lookups. The fields are those of `NetworkUse`."""
+    """Holds the result of a scan. The fields are those of `NetworkUse`."""
 
     ports: Collection[int] = ()
-    upstreams: Collection[str] = ()
-    programs: tuple[str, ...] = ()
     socket_mounts: tuple[str, ...] = ()
     is_starting: bool = False
 
@@ -45,16 +42,14 @@ def merge_network_use(known: NetworkUse, seen: NetworkObservation, now: datetime
         known = replace(known, listening_since=now)
 
     if ports or seen.socket_mounts:
-        known = replace(known, ports=ports, socket_mounts=seen.socket_mounts, programs=seen.programs or known.programs)
-    upstreams = sorted({*known.upstreams, *seen.upstreams})[:MAX_REPORTED_ITEMS]
-    return replace(known, upstreams=tuple(upstreams))
+        known = replace(known, ports=ports, socket_mounts=seen.socket_mounts)
+    return known
 
 
 @dataclass
 class _WatchedTask:
     age: int = 0  # in rounds
     rounds_until_scan: int = 0
-    vips: Collection[str] = ()
     was_busy: bool = True
 
 
@@ -65,12 +60,10 @@ class NetworkUseWatcher:
         self,
         host: TaskContainerHost,
         list_tasks: Callable[[], Iterable[str]],
-        list_endpoints: Callable[[], Iterable[ServiceEndpoint]],
         report: Callable[[str, NetworkObservation], None],
     ) -> None:
         self._host = host
         self._list_tasks = list_tasks
-        self._list_endpoints = list_endpoints
         self._report = report
         self._tasks: dict[str, _WatchedTask] = {}
         self._tasks_changed = asyncio.Event()
@@ -87,19 +80,11 @@ class NetworkUseWatcher:
             if self._tasks_changed.is_set():
                 self._tasks_changed.clear()
                 self._tasks = {id: self._tasks.get(id) or _WatchedTask() for id in self._list_tasks()}
-            for task_id, watched in self._tasks.items():
+            for watched in self._tasks.values():
                 watched.age += 1
                 watched.rounds_until_scan -= 1
-                self._check_lookups(task_id, watched)
             for task_id in self._select_due_scans():
                 await self._scan_ports(task_id, self._tasks[task_id])
-
-    def _check_lookups(self, task_id: str, watched: _WatchedTask) -> None:
-        vips = self._host.list_resolved_vips(task_id)
-        if vips != watched.vips:
-            watched.vips = vips
-            upstreams = {each.service_id for each in self._list_endpoints() if each.vip in vips}
-            self._report(task_id, NetworkObservation(upstreams=upstreams))
 
     def _select_due_scans(self) -> list[str]:
         due = [id for id, watched in self._tasks.items() if watched.rounds_until_scan <= 0]
@@ -113,14 +98,11 @@ class NetworkUseWatcher:
     async def _observe(self, task_id: str, watched: _WatchedTask) -> NetworkObservation:
         listeners = await self._host.list_tcp_sockets(task_id, listening=True)
         ports = {each.local_port for each in listeners if not each.local_address.is_loopback}
-        sockets = await self._host.read_shared_sockets(task_id)
-        if not ports and not sockets.mounts:
+        socket_mounts = await self._host.list_socket_mounts(task_id)
+        if not ports and not socket_mounts:
             return NetworkObservation()
 
-        processes = await self._host.scan_processes(task_id)
         is_busy = watched.age < STARTUP_ROUNDS and await self._host.is_busy(task_id)
-        is_starting = processes.is_recovering or (is_busy and watched.was_busy)  # one busy moment may be a query
+        is_starting = is_busy and watched.was_busy  # one busy moment may be a query
         watched.was_busy = is_busy
-        return NetworkObservation(
-            ports, programs=processes.programs, socket_mounts=sockets.mounts, is_starting=is_starting
-        )
+        return NetworkObservation(ports, socket_mounts, is_starting)

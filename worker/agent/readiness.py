@@ -3,7 +3,7 @@
 The task is "starting" until the ports accept connections, and "unhealthy" if that takes longer than its timeout. Once the task is
 ready, its ports are not checked again unless the container restarts.
 
-A backend is expected to open the ports of its previous version. A release may change those, so other ports count after a delay.
+Behind a VIP, a task is expected to open the ports of its predecessor. A release may change those, so other ports count after a delay.
 
 For a task with a health check, the ports show whether an unhealthy task is still starting, for example because it runs a migration first.
 """
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from ipaddress import IPv4Address
 
-from common.model.task import PORT_WAIT_MESSAGE, UNIX_SOCKET_PORT
+from common.model.task import MAX_HOLD_TIME, PORT_WAIT_MESSAGE, UNIX_SOCKET_PORT
 from common.net.tcp_sockets import LISTEN, TcpSocket
 from common.reasons import Reason
 from common.text.listening_ports import format_ports
@@ -67,6 +67,12 @@ class PortReadiness:
             return "healthy"
         delay = FEWER_PORTS_TIMEOUT if has_fewer_ports else OTHER_PORTS_TIMEOUT
         return "healthy" if self._elapsed(self.any_open_at) >= delay else "starting"
+
+    def optional_backend_health(self, ports: Collection[int], timeout: timedelta) -> str:
+        """Never return "unhealthy": under Compose, a release is free to stop listening."""
+        if self._elapsed(self.first_check_at) >= min(timeout, MAX_HOLD_TIME):
+            return "healthy"
+        return self.backend_health(ports, timeout)
 
     def describe_backend_wait(self, ports: Collection[int]) -> str:
         port = min(set(ports) - self.open_ports)

@@ -61,14 +61,34 @@ class TrackedTask:
         return () if self.has_own_network_stack else self.request_ports
 
     @property
+    def required_ports(self) -> tuple[int, ...]:
+        """Return the ports without which the task has failed."""
+        return self.route_ports if self.task and self.task.backend_ports_optional else self.request_ports
+
+    @property
     def checked_ports(self) -> tuple[int, ...]:
-        """Return the ports to poll: the awaited ones, or those of a task whose health check has never passed."""
+        """Return the ports to poll: the awaited ones, or those of a task whose health check has yet to pass."""
         if self.observed is None or self.observed.health in ("", "healthy"):
             return self.awaited_ports
-        is_decided = self.was_ready or self.status.reason == Reason.LISTENING_UNHEALTHY
-        if is_decided or self.has_own_network_stack or not self.tolerates_unhealthy:
+        if self.has_own_network_stack or not self.tolerates_unhealthy:
             return ()
-        return self.route_ports
+        if self.reports_early_ports:
+            return self.request_ports
+        is_decided = self.was_ready or self.status.reason == Reason.LISTENING_UNHEALTHY
+        return () if is_decided else self.required_ports
+
+    @property
+    def reports_early_ports(self) -> bool:
+        if self.task is None or self.observed is None or self.observed.is_stopping:
+            return False
+        return bool(self.task.backend_ports) and self.health == "starting"
+
+    @property
+    def early_ports(self) -> tuple[int, ...]:
+        if self.task is None or not self.reports_early_ports:
+            return ()
+        opened = self.readiness.open_ports | self.readiness.other_ports
+        return tuple(port for port in self.task.backend_ports if port in opened)
 
     @property
     def is_unhealthy_despite_listening(self) -> bool:
@@ -101,11 +121,16 @@ class TrackedTask:
     @property
     def health(self) -> str:
         """Return the result of the health check or of the port check, or "" if the task has neither."""
-        if ports := self.awaited_ports:
-            seconds = ready_timeout(self.task.service_annotations if self.task else None)
-            judge = self.readiness.health if self.route_ports else self.readiness.backend_health
-            return judge(ports, timedelta(seconds=seconds))
-        return self.observed.health if self.observed else ""
+        ports = self.awaited_ports
+        if not ports:
+            return self.observed.health if self.observed else ""
+
+        timeout = timedelta(seconds=ready_timeout(self.task.service_annotations if self.task else None))
+        if self.route_ports:
+            return self.readiness.health(ports, timeout)
+        if self.required_ports:
+            return self.readiness.backend_health(ports, timeout)
+        return self.readiness.optional_backend_health(ports, timeout)
 
     @property
     def failure_details(self) -> str:
@@ -182,7 +207,11 @@ def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.observed.phase is ContainerPhase.CREATED:
         return _advance_created(tracked, now)
     if tracked.observed.phase is ContainerPhase.RUNNING:
-        return _advance_running(tracked, now) or _report_hostname(tracked, tracked.observed)
+        return (
+            _advance_running(tracked, now)
+            or _report_early_ports(tracked)
+            or _report_hostname(tracked, tracked.observed)
+        )
     return _advance_exited(tracked, now)
 
 
@@ -261,6 +290,11 @@ def _changed_health_status(tracked: TrackedTask, now: datetime, err: str, reason
     if tracked.health == "starting":
         return build_task_status(tracked, before.state, RESTARTING_MESSAGE, now).with_reason(Reason.RESTARTING)
     return build_task_status(tracked, before.state, "started", now, err).with_reason(reason)
+
+
+def _report_early_ports(tracked: TrackedTask) -> TaskStatus | None:
+    ports = tracked.early_ports
+    return replace(tracked.status, early_ports=ports) if ports != tracked.status.early_ports else None
 
 
 def _report_hostname(tracked: TrackedTask, observed: ObservedContainer) -> TaskStatus | None:

@@ -99,7 +99,12 @@ export function StepView({ step }: { step: PlanStep }) {
         />
       ) : null}
       {step.Restarts && step.Order ? (
-        <p class="hint">{`Order: ${step.Order}. On failure: ${step.FailureAction}.`}</p>
+        <p class="hint">
+          {`Order: ${step.Order}`}
+          {step.PreviousOrder && ` (was ${step.PreviousOrder})`}
+          {step.OrderReason && `, because ${step.OrderReason}`}
+          {`. On failure: ${step.FailureAction}.`}
+        </p>
       ) : null}
       {step.Trouble && <Note tone="bad" text={step.Trouble} />}
     </li>

@@ -19,6 +19,8 @@ export interface PlanStep {
   Restarts?: number;
   First?: number; // how many of `Restarts` go first while the rest wait
   Order?: string;
+  OrderReason?: string;
+  PreviousOrder?: string;
   FailureAction?: string;
   Why?: string[];
   Trouble?: string;

@@ -152,6 +152,8 @@ def _running_task_ids(user: StackUser) -> set[str]:
 
 
 def _check_outage(outage: Outage, *, is_shutdown: bool) -> None:
+    if outage.longest and not outage.has_fault:
+        require(not outage.has_refused, "clients-wait", outage)
     if not outage.may_stop_first:
         require(not outage.longest, "no-downtime", outage)
     elif not is_shutdown:  # a volume without a replica stays on the node

@@ -35,8 +35,9 @@ class Outage:
 
     longest: float = 0
     current: float = 0
-    may_stop_first: bool = False  # the site had a volume, a new name or such an `update_config`
+    may_stop_first: bool = False  # the site had a volume, a new name, no route or such an `update_config`
     has_fault: bool = False
+    has_refused: bool = False  # connections did not wait for a replacement
 
 
 class Target(Protocol):

@@ -6,7 +6,6 @@ from cli.stack.progress import RevisionConvergence
 from manager.loops import updater
 from manager.stacks import builds, partial_deploy, planner, volume_restore
 from manager.state import dependencies, path_files
-from manager.validation import admission
 from tests.simulation import volumes
 from tests.simulation.sequences.generate import generate_steps
 from tests.simulation.sequences.runner import run_steps
@@ -88,6 +87,7 @@ SEQUENCES = {
     "scale after a stop": "up; stop all; scale 2",
     "followed stack": f"edit uploads path; up; push; {NEXT}; push; edit fault web-crash; push; rollback; down; heal",
     "push during a build": f"push; {NEXT}; push-twice 1; {NEXT}; push-leader-kill 1",
+    "start-first site behind a proxy": f"edit proxy proxy; edit rollout safe; up; {DRAIN_ALL}; {NEXT}; up; rollback",
     "site behind a proxy": f"edit proxy proxy; up; {NEXT}; planned-up; rollback; edit fault web-crash; up; {DRAIN_ALL}",
     "slow release": "edit uploads web; up; edit fault web-slow; up",
     "bad release while a slow site restarts": (
@@ -199,7 +199,11 @@ SEQUENCES = {
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
-    "backend stops first": ("no-downtime", "site behind a proxy", (admission, "find_backend_role", lambda *_: None)),
+    "VIP holds nothing": (
+        "clients-wait",
+        "site behind a proxy",
+        ("manager.state.holds.is_in_update_gap", lambda *_: False),
+    ),
     "failed update restores a revoked value": (
         "rollback-keeps-rotation",
         "rotations",

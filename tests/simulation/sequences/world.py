@@ -6,6 +6,7 @@ from functools import lru_cache, partial
 
 from msgspec.structs import replace
 
+from common.compose.runtime_policy import runtime_policy
 from common.model import (
     Config,
     Node,
@@ -21,14 +22,14 @@ from common.model import (
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeShutdown
-from common.model.task import NetworkUse
+from common.model.task import MAX_HOLD_TIME, NetworkUse
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
 from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.stacks.rotated_service import keep_rotated_values
 from manager.stacks.volume_restore import find_restore_blockers, finish_restore
-from manager.state import path_files
+from manager.state import holds, path_files
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
@@ -121,7 +122,6 @@ class World(Simulation):
         self.keep_values = partial(keep_rotated_values, VAULT)
         self.powered_off: set[str] = set()
         self.older_nodes: set[str] = set()  # which report no reasons
-        self._upgraded_services: set[str] = set()
         self.running_tasks: dict[str, Task] = {}
         self.started: list[Container] = []
         self._outages = {stack: Outage() for stack in STACKS}
@@ -156,12 +156,12 @@ class World(Simulation):
             return behavior._replace(fault=fault._replace(error=OLDER_ERRORS[fault.reason], reason=""))
         return behavior
 
-    def _network_use(self, task: Task) -> NetworkUse:
-        """Every container listens, as a worker does for its metrics. The proxy looks up the site, and the others the database."""
-        container = self.container(task)
-        upstreams = self._find_services(container.stack, "web" if container.role == "proxy" else "db")
-        port = 5432 if container.role == "db" else 80
-        return NetworkUse(ports=(port,), upstreams=tuple(service.id for service in upstreams))
+    def _network_use(self, task: Task) -> NetworkUse | None:
+        """Every long-running container listens, as a worker does for its metrics."""
+        role = self.container(task).role
+        if role == "migrate":
+            return None
+        return NetworkUse(ports=(5432 if role == "db" else 80,))
 
     def _find_services(self, stack: str, role: str) -> list[Service]:
         services = self.view.find(Service, "stack", stack)
@@ -205,7 +205,8 @@ class World(Simulation):
 
     def _observe_service(self, service: Service, *, is_new: bool) -> None:
         config = service.spec.update_config
-        stops_first = is_new or (config is not None and config.order != "start-first")
+        starts_first = config.order == "start-first" if config else bool(service.spec.web)
+        stops_first = is_new or not starts_first
         self._observe_container(
             parse_environment(service.spec.task_template.container_spec.env), stops_first=stops_first
         )
@@ -271,11 +272,17 @@ class World(Simulation):
         site = self.find_serving(stack)
         return [*site, *self.find_serving(stack, "proxy")] if site else []
 
-    def _is_unrecorded_backend(self, stack: str) -> bool:
-        """Return whether the site is behind a proxy, but has no role yet. Only an update of a working version records one."""
+    def _refuses_connections(self, stack: str) -> bool:
+        """Return whether a task of the site is stopping for its replacement, while its VIP holds nothing."""
         for site in self._find_services(stack, "web"):
-            must_have_role = site.fallback is not None and site.id not in self._upgraded_services
-            if not site.spec.web and site.policy.backend is None and not must_have_role:
+            specs = filter(None, (site.spec, site.previous_spec))
+            if not all(runtime_policy(spec.labels).guards_updates for spec in specs):
+                continue  # `stack deploy` keeps Swarm's behavior
+            tasks = self.view.find(Task, "service", site.id)
+            listening = (task for task in tasks if task.status.state is TaskState.RUNNING and task.status.network_use)
+            is_leaving = not all(map(should_task_run, listening))
+            is_replaced = any(should_task_run(task) and not task.consecutive_restarts for task in tasks)
+            if is_leaving and is_replaced and not holds.find_held_ports(self.view, site):
                 return True
         return False
 
@@ -300,8 +307,8 @@ class World(Simulation):
                 outage.current = (
                     0 if self.find_serving(stack) else outage.current + (next_at - self.now).total_seconds()
                 )
-                if outage.current and self._is_unrecorded_backend(stack):
-                    outage.may_stop_first = True
+                if 0 < outage.current < MAX_HOLD_TIME.total_seconds() and self._refuses_connections(stack):
+                    outage.has_refused = True
                 outage.longest = max(outage.longest, outage.current)
             self.now = next_at
             self._run_due_events()
@@ -374,7 +381,6 @@ class World(Simulation):
         self.commit(PutObject(replace(node, description=description, spec=spec)))
 
     def drop_newer_fields(self) -> None:
-        self._upgraded_services = {service.id for service in self.view.all(Service)}
         for kind in (Stack, Service, Task, VolumePlacement, SlotPin):
             if changes := [PutObject(older_release.without_newer_fields(each)) for each in self.view.all(kind)]:
                 self.commit(*changes)

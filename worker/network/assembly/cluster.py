@@ -6,7 +6,7 @@ The control plane makes all decisions and delivers them through the `ClusterNetw
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -27,12 +27,13 @@ from worker.network.names.sandbox_dns import SandboxDns
 from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.overlays import OverlayTunnels
 from worker.network.services import balance
-from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
+from worker.network.services.balance import IngressMesh
 from worker.network.services.healthports import HealthPortServer
 from worker.network.services.ingress import IngressPorts
 from worker.network.services.proxy_sockets import ProxySockets
 from worker.network.services.relays import PortRelaySupervisor
 from worker.network.services.service_ports import PublishedPorts, backend_addresses, plan_published_ports
+from worker.network.services.vip_plan import vips_by_network
 from worker.network.services.vips import VipBalancer
 
 SUBNET_RELEASE_TIMEOUT = 30.0  # seconds
@@ -192,23 +193,6 @@ class ClusterNetworkManager:
 
 def _uses_ingress(endpoint: ServiceEndpoint) -> bool:
     return bool(endpoint.ports or endpoint.web)
-
-
-def vips_by_network(endpoints: Iterable[ServiceEndpoint]) -> Mapping[str, Mapping[LoadBalancerFrontend, Backends]]:
-    vips: dict[str, dict[LoadBalancerFrontend, Backends]] = {}
-    for endpoint in endpoints:
-        if endpoint.vip:
-            vips.setdefault(endpoint.network_id, {})[balance.nft_vip_frontend(endpoint.vip)] = _ready_addresses(
-                endpoint
-            )
-    return vips
-
-
-def _ready_addresses(endpoint: ServiceEndpoint) -> Backends:
-    """Return the addresses of the ready tasks, sorted so that an unchanged set compares equal."""
-    if endpoint.awaits_replacement and not endpoint.web:
-        return balance.HELD
-    return tuple(sorted(backend.address for backend in endpoint.backends if backend.ready and backend.address))
 
 
 def _has_same_settings(old: Network, new: Network) -> bool:

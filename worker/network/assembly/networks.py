@@ -490,9 +490,6 @@ class LocalNetworkManager:
         """Deliver ingress traffic to a listener on another of the container's networks."""
         await self._sandboxes.forward_ingress_port(container_id, listener)
 
-    def list_resolved_vips(self, container_id: str) -> set[str]:
-        return self._vips.list_resolved_vips(container_id)
-
     def _build_network(self, spec: NetworkSpec) -> Network:
         now = datetime.now(UTC)
         with NetlinkSocket() as sock:

@@ -6,11 +6,9 @@ import errno
 import socket
 import struct
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter
 from worker.network.kernel.conntrack import TcpEnds
 from worker.network.kernel.netlink import (
     NETLINK_SOCK_DIAG,
@@ -32,9 +30,6 @@ _REQUEST = struct.Struct("=BBBxI48s")  # family, protocol, extensions, states, s
 _SOCKET = struct.Struct("=xxxB48s12xI4x")  # unanswered packets, socket ID, owner
 _SOCKET_ID = struct.Struct(">HH16s16s")  # local and remote port, local and remote address
 _LAST_RECEIVED = struct.Struct("=52xII")  # tcpi_last_data_recv and tcpi_last_ack_recv, in milliseconds
-# tcpi_last_data_sent and tcpi_last_data_recv in milliseconds, tcpi_bytes_acked and tcpi_bytes_received
-_ACTIVITY = struct.Struct("=44xI4xI64xQQ")
-_SEND_QUEUE = struct.Struct("=60xI")  # idiag_wqueue
 _CONDITION = struct.Struct("=BBHBBxxi")  # operation, jump if true, jump if false, family, prefix length, port
 
 
@@ -83,47 +78,11 @@ def list_waiting_sockets() -> list[TcpSocket]:
     return [*map(_parse_socket, _dump_with_info(_WAITING_MASK))]
 
 
-def list_connection_activity() -> list[ConnectionActivity]:
-    """Describe the connections in the calling thread's namespace on which a response may be in progress."""
-    return [*map(_parse_activity, _dump_with_info(_ESTABLISHED_MASK | 1 << _FIN_WAIT1))]
-
-
-def abort_connections(selects: ConnectionFilter) -> None:
-    """Abort the selected connections in the calling thread's namespace."""
-    payloads = _dump_with_info(_ESTABLISHED_MASK)
-    candidates = [_parse_socket(payload) for payload in payloads if selects(_parse_activity(payload))]
-    with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
-        for entry in candidates:  # checked again, because data may have arrived during the dump
-            request = _REQUEST.pack(entry.family, socket.IPPROTO_TCP, 1 << (_INFO - 1), _ESTABLISHED_MASK, entry.id)
-            with suppress(OSError):  # it has been closed
-                if selects(_parse_activity(sock.get(NetlinkMessage(_LIST, request)))):
-                    _destroy_sockets(sock, [(entry.family, entry.id)])
-
-
 def _dump_with_info(states: int) -> Iterator[bytes]:
     with NetlinkSocket(NETLINK_SOCK_DIAG) as sock:
         for family in (socket.AF_INET, socket.AF_INET6):
             request = _REQUEST.pack(family, socket.IPPROTO_TCP, 1 << (_INFO - 1), states, b"")
             yield from sock.dump(NetlinkMessage(_LIST, request))
-
-
-def _parse_activity(payload: bytes) -> ConnectionActivity:
-    _, local_port, _, remote_port = _parse_socket(payload).ends
-    info = parse_netlink_attributes(payload[_SOCKET.size :]).get(_INFO, bytes(_ACTIVITY.size))
-    since_sent, since_received, bytes_sent, bytes_received = _ACTIVITY.unpack_from(info)
-    (bytes_queued,) = _SEND_QUEUE.unpack_from(payload)
-
-    # Both times start with the connection, so they are equal during its first request.
-    is_unanswered = since_received < since_sent if bytes_sent else bytes_received > 0
-    return ConnectionActivity(
-        local_port=local_port,
-        owes_response=is_unanswered or bytes_queued > 0,
-        idle_time=min(since_sent, since_received) / 1000,
-        request_age=since_received / 1000,
-        remote_port=remote_port,
-        bytes_received=bytes_received,
-        bytes_sent=bytes_sent,
-    )
 
 
 def abort_sockets(sockets: Iterable[TcpSocket]) -> None:

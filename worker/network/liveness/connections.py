@@ -15,7 +15,6 @@ from socket import socket
 
 import structlog
 
-from common.net.tcp_sockets import ConnectionActivity, ConnectionFilter
 from worker.network.kernel import conntrack, raw_packets, sock_diag
 from worker.network.kernel.namespaces import NetnsThreadPool, run_in_netns
 from worker.network.liveness.losses import LostAddress, TaskAddress
@@ -60,14 +59,6 @@ class TaskConnections:
             with suppress(OSError):  # the sandbox is being opened or closed
                 return await self.threads.run(partial(run_in_netns, path, open_socket), undo=socket.close)
         return None
-
-    async def list_activity(self, container_id: str) -> list[ConnectionActivity]:
-        path = self.records.namespace_path(container_id)
-        return await self.threads.run(partial(run_in_netns, path, sock_diag.list_connection_activity))
-
-    async def abort(self, container_id: str, selects: ConnectionFilter) -> None:
-        path = self.records.namespace_path(container_id)
-        await self.threads.run(partial(run_in_netns, path, partial(sock_diag.abort_connections, selects)))
 
     async def reset(self, losses: Iterable[LostAddress]) -> None:
         """Reset the TCP connections of containers, of the proxy and relay, and of the clients of published ports."""

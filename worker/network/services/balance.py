@@ -7,12 +7,26 @@ their backend when the chain changes.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from ipaddress import ip_address
 
 import msgspec
 
 Backends = tuple[str, ...]  # DNAT targets in nft syntax: "10.0.0.5" or "10.0.0.5 . 80"
 HELD: Backends = ("held",)  # drops the first packet of a connection, which the client repeats until there is a backend
+MAX_EXEMPT_CLIENTS = 48  # each takes two of the 128 expressions that a rule can have
+
+
+@dataclass(frozen=True)
+class HeldPorts:
+    """Holds the connections to some TCP `ports` of a VIP, except those from `exempt_clients`. All others go to `backends`."""
+
+    ports: tuple[int, ...]
+    exempt_clients: tuple[str, ...]
+    backends: Backends
+
+
+Destination = Backends | HeldPorts
 
 
 class LoadBalancerFrontend(msgspec.Struct, frozen=True, order=True):
@@ -141,7 +155,7 @@ def nft_port_table_script(name: str) -> str:
 
 
 def nft_frontend_update_script(
-    table: str, before: Mapping[LoadBalancerFrontend, Backends], after: Mapping[LoadBalancerFrontend, Backends]
+    table: str, before: Mapping[LoadBalancerFrontend, Destination], after: Mapping[LoadBalancerFrontend, Destination]
 ) -> str:
     """Return the commands that change `before` into `after`, or "" if they are equal. A frontend without backends rejects connections."""
     lines: list[str] = []
@@ -157,12 +171,16 @@ def nft_frontend_update_script(
 
 
 def removed_backend_addresses(
-    before: Mapping[LoadBalancerFrontend, Backends], after: Mapping[LoadBalancerFrontend, Backends]
+    before: Mapping[LoadBalancerFrontend, Destination], after: Mapping[LoadBalancerFrontend, Destination]
 ) -> set[str]:
     removed = set()
     for frontend, old in before.items():
-        removed |= backend_ips(set(old) - set(after.get(frontend, ())))
+        removed |= backend_ips(_backends_of(old) - _backends_of(after.get(frontend, ())))
     return removed
+
+
+def _backends_of(destination: Destination) -> set[str]:
+    return set(destination.backends if isinstance(destination, HeldPorts) else destination)
 
 
 def backend_ips(backends: Iterable[str]) -> set[str]:
@@ -170,7 +188,7 @@ def backend_ips(backends: Iterable[str]) -> set[str]:
 
 
 def _write_chain_commands(
-    table: str, frontend: LoadBalancerFrontend, backends: Backends, *, fresh: bool
+    table: str, frontend: LoadBalancerFrontend, backends: Destination, *, fresh: bool
 ) -> Iterator[str]:
     """Yield the commands that replace the frontend's rules.
 
@@ -179,12 +197,25 @@ def _write_chain_commands(
     """
     yield f"add chain inet {table} {frontend.chain}"
     yield f"flush chain inet {table} {frontend.chain}"
-    if backends == HELD:
+    if isinstance(backends, HeldPorts):
+        yield from _hold_rules(table, frontend, backends)
+    elif backends == HELD:
         yield f"add rule inet {table} {frontend.chain} drop"
     else:
         yield from _dnat_rules(table, frontend, backends)
     if fresh:
         yield f"add element inet {table} {frontend.map} {{ {frontend.key} : jump {frontend.chain} }}"
+
+
+def _hold_rules(table: str, frontend: LoadBalancerFrontend, held: HeldPorts) -> Iterator[str]:
+    """Yield rules without sets, which a packet could find empty during a commit."""
+    rule = f"add rule inet {table} {frontend.chain}"
+    family = "ip" if _ip_version(frontend.key) == 4 else "ip6"
+    exemptions = "".join(f"{family} saddr != {address} " for address in held.exempt_clients[:MAX_EXEMPT_CLIENTS])
+    for port in held.ports:
+        yield f"{rule} {exemptions}tcp dport {port} drop"
+    yield from _dnat_rules(table, frontend, held.backends)
+    yield f"{rule} reject with icmpx port-unreachable"
 
 
 def _dnat_rules(table: str, frontend: LoadBalancerFrontend, backends: Backends) -> Iterator[str]:
@@ -223,7 +254,7 @@ def _delete_chain_commands(table: str, frontend: LoadBalancerFrontend) -> Iterat
 
 
 def _reject_set_commands(
-    table: str, frontend: LoadBalancerFrontend, old: Backends | None, new: Backends | None
+    table: str, frontend: LoadBalancerFrontend, old: Destination | None, new: Destination | None
 ) -> Iterator[str]:
     """Yield the commands that make a frontend without backends reject connections instead of letting them time out."""
     set_name = "closed" if frontend.protocol else frontend.map.replace("vips", "dead")

@@ -23,7 +23,7 @@ from worker.network.kernel import conntrack, namespaces, nft
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft import NftError
 from worker.network.services import balance
-from worker.network.services.balance import Backends, LoadBalancerFrontend
+from worker.network.services.balance import Destination, LoadBalancerFrontend
 
 log = structlog.get_logger()
 
@@ -31,7 +31,7 @@ TABLE = "shoal_vip"
 RETRY_DELAY = 2.0  # seconds after a failed update
 _SLEEP_TO_WORK_RATIO = 9  # background updates sleep this many times as long as they work
 
-BackendsByFrontend = Mapping[LoadBalancerFrontend, Backends]
+BackendsByFrontend = Mapping[LoadBalancerFrontend, Destination]
 
 
 class _SandboxVips(msgspec.Struct):
@@ -89,10 +89,6 @@ class VipBalancer:
             if self._is_urgent(client):
                 await self._sync_all([client])
 
-    def list_resolved_vips(self, container_id: str) -> set[str]:
-        client = self._clients.get(container_id)
-        return {frontend.key for frontend in client.used} if client else set()
-
     def sandbox_namespaces(self) -> list[tuple[str, Path]]:
         return [(id, client.path) for id, client in self._clients.items()]
 
@@ -120,12 +116,12 @@ class VipBalancer:
                     await self._sync_all([client])
                     await asyncio.sleep((time.monotonic() - started) * _SLEEP_TO_WORK_RATIO)
 
-    def _desired_backends(self, client: _SandboxVips, frontend: LoadBalancerFrontend) -> Backends | None:
+    def _desired_backends(self, client: _SandboxVips, frontend: LoadBalancerFrontend) -> Destination | None:
         candidates = ((self._desired or {}).get(network, {}).get(frontend) for network in client.networks)
         return next((backends for backends in candidates if backends is not None), None)
 
     def _desired_frontends(self, client: _SandboxVips) -> BackendsByFrontend:
-        merged: dict[LoadBalancerFrontend, Backends] = {}
+        merged: dict[LoadBalancerFrontend, Destination] = {}
         for network in client.networks:
             merged.update((self._desired or {}).get(network, {}))
         return merged

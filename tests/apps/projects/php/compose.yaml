@@ -10,6 +10,8 @@ services:
     build: .
     restart: always
     depends_on: [db]
+    deploy:
+      update_config: {order: start-first, failure_action: rollback}
   db:
     build: db
     restart: always

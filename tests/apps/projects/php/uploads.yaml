@@ -6,6 +6,7 @@ services:
       web: http://php-uploads.internal:80
   app:
     volumes: [uploads:/uploads]
+    deploy: !reset null
 volumes:
   uploads:
     x-shoal:

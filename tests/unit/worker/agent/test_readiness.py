@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import SECOND, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.service import CONTINUE
-from common.model.task import LISTENING_UNHEALTHY_MESSAGE, NetworkUse
+from common.model.task import LISTENING_UNHEALTHY_MESSAGE, MAX_HOLD_TIME, NetworkUse
 from common.net.tcp_sockets import (
     ESTABLISHED,
     LISTEN,
@@ -23,14 +23,12 @@ from common.net.tcp_sockets import (
 )
 from common.protocol.wire import ServiceEndpoint
 from tests.harness.tasks import make_assignments, network, observed_container, task
-from tests.harness.wait import until
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase
 from worker.agent.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
 from worker.agent.network_watch import NetworkObservation
 from worker.agent.readiness import FEWER_PORTS_TIMEOUT, OTHER_PORTS_TIMEOUT
 from worker.agent.reconciler import TaskReconciler
-from worker.network.kernel.sock_diag import list_connection_activity
 
 PORT_TIMEOUT = timedelta(minutes=5)
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
@@ -212,26 +210,30 @@ def test_network_use_outlives_the_container() -> None:
         replace(started.task, networks_attachments=(attachment,), service_annotations={COMPOSE_MODE_LABEL: "true"})
     )
     started.reconciler.record_network_use("t1", NetworkObservation({9000}), NOW)
-    started.reconciler.record_network_use("t1", NetworkObservation(upstreams={"db"}), NOW + PORT_TIMEOUT)
+    started.reconciler.record_network_use("t1", NetworkObservation(), NOW + PORT_TIMEOUT)
     started.record(started.reconciler.on_container_change("t1", replace(RUNNING, phase=ContainerPhase.EXITED), NOW))
 
     assert started.status.state.terminal
-    assert started.status.network_use == NetworkUse(ports=(9000,), listening_since=NOW, upstreams=("db",))
+    assert started.status.network_use == NetworkUse(ports=(9000,), listening_since=NOW)
 
 
-def test_connection_owes_a_response_until_the_server_has_sent_one() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
+@pytest.mark.parametrize("is_optional", [False, True])
+def test_release_may_stop_listening_only_if_its_ports_are_optional(is_optional: bool) -> None:
+    started = StartedTask(80)
+    started.assign(replace(started.task, route_ports=(), backend_ports=(8000,), backend_ports_optional=is_optional))
+    started.check()
+    assert not started.status.healthy
+    started.check(after=MAX_HOLD_TIME)
+    assert started.status.healthy == is_optional
 
-        def owes_response() -> bool:
-            (connection,) = (
-                each for each in list_connection_activity() if each.local_port == listener.getsockname()[1]
-            )
-            return connection.owes_response
 
-        with listener.accept()[0] as server:
-            assert not owes_response()
-            client.send(b"request")
-            server.recv(100)
-            assert owes_response()
-            server.send(b"response")
-            until(lambda: not owes_response(), "the response is acknowledged")
+@pytest.mark.parametrize("health", ["", "starting"])
+def test_open_ports_are_reported_before_the_task_is_ready_but_not_while_it_stops(health: str) -> None:
+    started = StartedTask(80, health=health, on_unhealthy=CONTINUE)
+    started.assign(replace(started.task, route_ports=(), backend_ports=(9092, 9093), backend_ports_optional=True))
+    started.check(tcp_socket(9093))
+    assert (started.status.healthy, started.status.early_ports) == (False, (9093,))
+
+    stopping = replace(RUNNING, health="starting", is_stopping=True)
+    started.record(started.reconciler.on_container_change("t1", stopping, NOW))
+    assert not started.status.early_ports

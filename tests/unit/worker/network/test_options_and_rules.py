@@ -7,7 +7,6 @@ from common.model import IPAM, IPAMPool, Network, NetworkSpec
 from common.model.service import PortConfig
 from common.net.mtu import MTU_OPTION
 from common.protocol.wire import Backend, ServiceEndpoint
-from worker.network.assembly import cluster
 from worker.network.base import PortMapping
 from worker.network.firewall.port_mapping import build_port_bindings, build_port_forwards
 from worker.network.model import options
@@ -16,6 +15,7 @@ from worker.network.names.files import ResolvConf
 from worker.network.services import balance
 from worker.network.services.balance import IngressMesh, nft_port_frontend, nft_vip_frontend
 from worker.network.services.service_ports import HealthPortStatus, ProxyProtocolPort, plan_published_ports
+from worker.network.services.vip_plan import vips_by_network
 
 HOST = ResolvConf(("127.0.0.53", "192.0.2.1"), ("example.test",), ("edns0",))
 
@@ -177,7 +177,7 @@ def test_ingress_ports_route_to_ready_reachable_backends() -> None:
     assert plan_published_ports([endpoint], local_only).frontends == {
         nft_port_frontend("tcp", 8080): ("10.0.0.5 . 80",)
     }
-    assert cluster.vips_by_network([endpoint]) == {}
+    assert vips_by_network([endpoint]) == {}
 
 
 def test_ports_with_local_policy_or_proxy_protocol() -> None:
