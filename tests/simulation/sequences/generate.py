@@ -74,9 +74,17 @@ ACTIONS = {
     "prune": 1,
     "import": 0.3,
     "rotate": 0.6,
+    "rotate-reference": 0.4,
 }
 VIRTUAL_ACTIONS = ("maintenance", "partition", "change-release", "replace-node", "prune", "import")
-NEWER_ACTIONS = ("maintenance", "emergency", "checkouts", "shutdown", "import")  # 0.3.0 lacks their features
+NEWER_ACTIONS = (
+    "rotate-reference",
+    "maintenance",
+    "emergency",
+    "checkouts",
+    "shutdown",
+    "import",
+)  # 0.3.0 lacks their features
 MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker with node-local data cannot follow them
 
 
@@ -166,6 +174,9 @@ class _Generator:
             "stack-deploy": ["edit fault none", "edit migrate none", "stack-deploy"],
             "down-volumes": ["down-volumes", self._up()],
             "rotate": [f"rotate {self._choose('canary', 'failure', 'success')} {self._random.randrange(1000)}"],
+            "rotate-reference": [
+                f"rotate-reference {self._choose('apply', 'up', 'down')} {self._random.randrange(1000)}"
+            ],
             "import": ["down-volumes", *self._import(), self._up()],
             "join-volumes": ["edit storage none", "edit uploads shared", "heal", "edit storage database", "planned-up"],
             "checkouts": [self._checkouts()],

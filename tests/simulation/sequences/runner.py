@@ -11,12 +11,13 @@ from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.project import STACKS
+from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import virtual_cluster
 
-STEP_GROUPS = (DirectSteps, PlanSteps, CheckoutSteps, ImportSteps, RotationSteps)
+STEP_GROUPS = (DirectSteps, PlanSteps, CheckoutSteps, ImportSteps, ReferenceSteps, RotationSteps)
 MAX_OUTAGE = 30  # seconds for a stop-first update, including a move of its volume
 MAX_FAULTY_OUTAGE = 80  # the same with a slow start or a rollback
 FAILOVER_RISK_TIME = 20  # seconds without power after which a volume may fail over before its node has booted

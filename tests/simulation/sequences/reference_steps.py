@@ -1,0 +1,32 @@
+"""Checks that a rotated password reaches the imported value that is built from it."""
+
+from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.target import Target
+from tests.simulation.sequences.user import StackUser
+
+
+class ReferenceSteps:
+    def __init__(self, target: Target, user: StackUser) -> None:
+        self._user = user
+
+    def do_rotate_reference(self, how: str, value: str) -> None:
+        """Change the password, and deliver it by "apply", by "up", or by a deploy after "down"."""
+        user = self._user
+        file = user.directory / "references.env"
+        file.write_text(f"PASSWORD=old{value}\nSTORED=url-${{PASSWORD}}\n")
+        result = user.shoal("env", "import", file.name)
+        file.unlink()
+        require(result.code == 0, "variable-is-stored", result.output)
+        user.do_heal()
+
+        if how == "down":
+            user.do_down()
+        result = user.shoal("env", "set", f"PASSWORD=new{value}", *(["--apply"] if how == "apply" else []))
+        require(user.is_acceptable(result), "variable-is-stored", result.output)
+        if how == "apply":
+            user.check_deployed(user.file, "apply-is-exact")
+        else:
+            user.do_up()
+
+        environment = user.deployed()["web"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+        require(f"STORED=url-new{value}" in environment, "rotation-reaches-references", environment)
