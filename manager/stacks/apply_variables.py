@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name
 from common.compose.spelling import with_current_key_names
-from common.compose.variables import plain_key
+from common.compose.variables import plain_key, split_variable_key
 from common.composefile.budget import ComposeExpansionBudget
 from common.errors import Conflict
 from common.model import Deployment, Service, ServiceSpec, Stack
@@ -96,6 +96,7 @@ def plan_apply_variables(
     names: list[str] = []
     scope = find_variable_scope(view, name, vault)
     for running in _require_running_deployments(view, stack, vault):
+        _check_named_env_files(stack, running, variables.values)
         changed = _reevaluate(with_current_scope(running, scope, variables.values), variables.values)
         deployment = merge_deployments(deployment, [changed.deployment])
         deployment = replace(deployment, only=sorted([*deployment.only, *changed.services]))
@@ -116,6 +117,20 @@ def plan_apply_variables(
     planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
     planned = without_starting_services(view, planned, _is_stopped)
     return PlannedDeploy(planned.plan, [*record_variables(planned.changes, names), *storing])
+
+
+def _check_named_env_files(stack: Stack, running: Deployment, stored: Mapping[str, str]) -> None:
+    """Raise CheckoutRequired if a value would change in an `env_file`, but not where --env-file has supplied it from that file."""
+    named = stack.origin.files if stack.origin else ()
+    templates = running.templates.values()
+    interpolated = {pair for each in templates for pair in with_stored_values(each, stored).values.items()}
+    for template in templates:
+        for key, value in find_stored_values(template).items():
+            file, name = split_variable_key(key)
+            if file in named and (name, value) in interpolated and stored.get(key) != value:
+                raise CheckoutRequired(
+                    f"${{{name}}} comes from --env-file {file}, so it has to change in that file too"
+                )
 
 
 def _check_definitions_recorded(stack: Stack, services: Collection[Service]) -> None:

@@ -60,6 +60,13 @@ def test_named_env_file_outranks_its_imported_copy(laptop: Checkout, file: str) 
     assert laptop.environment() == {"A": "2", "B": "1"}
 
 
+def test_apply_refuses_to_rotate_half_of_a_value_from_a_named_env_file(laptop: Checkout) -> None:
+    laptop.write(PROJECT | {"app.env": "KEY=1"})
+    laptop.shoal("env import app.env")
+    laptop.shoal("up --wait --env-file app.env")
+    assert "comes from --env-file app.env" in laptop.shoal("env set KEY=2 --apply", 1)
+
+
 def test_variable_that_reaches_no_service_is_reported_with_the_files(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}", "app.env": "KEY=1"})
     laptop.shoal("env import app.env")

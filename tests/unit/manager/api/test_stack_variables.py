@@ -33,6 +33,22 @@ async def test_only_users_who_deploy_the_stack_read_or_change_values(manager: Ap
         assert [(await manager.call(*request, forwarded_headers(user)))[0] for request in requests] == expected
 
 
+async def test_expressions_are_encrypted_and_expanded_for_every_reader(manager: Api) -> None:
+    expressions = {"URL": {"Text": "hunter:$KEY", "References": {"KEY": "KEY"}}}
+    await manager.call("POST", PATH, {"Set": {"KEY": "1", "URL": ""}, "File": ".env", "Expressions": expressions})
+    await manager.call("POST", PATH, {"Set": {"KEY": "2"}})
+    assert await manager.get(f"{PATH}/values") == {"KEY": "2", "URL": "hunter:2"}
+    assert b"hunter" not in msgspec.msgpack.encode([*manager.store.view().all(StackVariables)])
+
+
+async def test_variables_without_a_scope_or_a_revision_stand_in_for_env_files(manager: Api) -> None:
+    await manager.call("POST", PATH, {"Set": {"KEY": "1"}})
+    assert (await manager.get(f"{PATH}/values?files=1"))["SharedWith"] is None
+    (record,) = manager.store.view().all(StackVariables)
+    await manager.store.commit([PutObject(replace(record, scope=None))])
+    assert (await manager.get(f"{PATH}/values?files=1"))["SharedWith"] == []
+
+
 async def test_concurrent_updates_are_all_kept(manager: Api) -> None:
     await asyncio.gather(*(manager.call("POST", PATH, {"Set": {name: "1"}}) for name in "ABC"))
     assert [*await manager.get(f"{PATH}/values")] == ["A", "B", "C"]
