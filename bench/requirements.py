@@ -20,7 +20,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "compose_import": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs"),
     "server_move": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs", "haproxy"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
-    "backend_release": (*_LAB_PROGRAMS, "haproxy", "debootstrap"),
+    "backend_release": (*_LAB_PROGRAMS, "nginx", "caddy"),
     "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
     "reboot": (*_LAB_PROGRAMS, "curl", "pgbench", "docker-registry", "skopeo", "mkfs.xfs"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),

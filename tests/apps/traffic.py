@@ -17,6 +17,7 @@ REQUESTS_PER_SECOND = 5
 class Traffic:
     failures: list[str] = field(default_factory=list)
     success_times: list[float] = field(default_factory=list)
+    durations: list[float] = field(default_factory=list)  # of the successful requests, in seconds
 
     @property
     def longest_pause(self) -> float:
@@ -35,12 +36,14 @@ def send_traffic(request: Callable[[], object]) -> Iterator[Traffic]:
     calls = []
 
     def record_request() -> None:
+        started_at = time.monotonic()
         try:
             request()
         except REQUEST_ERRORS as error:
             traffic.failures.append(f"{time.strftime('%T')} {error!r:.80}")
         else:
             traffic.success_times.append(time.monotonic())
+            traffic.durations.append(time.monotonic() - started_at)
 
     def submit_requests() -> None:
         while not is_over.wait(1 / REQUESTS_PER_SECOND):
