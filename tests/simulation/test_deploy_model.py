@@ -143,6 +143,19 @@ def test_exits_do_not_count_while_the_database_starts(shape: str, declared: bool
     assert site.outcomes()[-1] == {"v1": "failed", "v2": "succeeded"}[served]
 
 
+def test_two_exiting_services_both_wait_for_an_undeclared_database() -> None:
+    site = Site()
+    site.fails = lambda task: site.image(task).endswith("v2")
+    for version in ("v1", "v2"):
+        db = define_service("postgres", {"volumes": ["db:/db"], "environment": {"RELEASE": version}})
+        api = define_service(f"api-{version}", ALWAYS | {"volumes": ["api:/api"]})
+        web = define_service(version, SHAPES["route"])
+        site.deploy_services({"db": db, "api": api, "web": web}, 60, volumes={"db": {}, "api": {}})
+    site.fails = lambda task: False
+    site.run(90)
+    assert (site.serving(), site.outcomes()[-1]) == (["v2"], "succeeded")
+
+
 @pytest.mark.parametrize("migration", [FAILS, KEEPS_RUNNING])
 @pytest.mark.parametrize("action", ["rollback", "pause"])
 def test_stable_version_returns_after_a_stop_while_the_migration_has_not_completed(migration: str, action: str) -> None:
