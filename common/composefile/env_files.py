@@ -29,6 +29,7 @@ class EnvFile(NamedTuple):
     is_read: bool
     is_imported: bool
     stored: dict[str, str]
+    recorded: dict[str, str] | None = None  # stands in for the file's contents
 
 
 def resolve_environment(name: str, compose: MergedComposeFiles) -> dict[str, str | None]:
@@ -80,6 +81,8 @@ def parse_env_file(
     on_unset: UnsetCallback = ignore_unset_variable,
 ) -> dict[str, str]:
     """Return the variables in the checkout's file. Raises ValueError, InvalidArgument."""
+    if file.recorded is not None:
+        return file.recorded
     if file.is_raw:
         return as_labels(collect_environment([file.path], (), compose.env), file.name)
     return parse_dotenv(compose.reader.read_text(file.path), file.path, scope, earlier, on_unset)
@@ -88,6 +91,7 @@ def parse_env_file(
 def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
     where = f"services.{name}.env_file"
     stored = compose.variables.stored
+    recorded = compose.variables.recorded_files.get(name, {})
     value = compose["services"][name].get("env_file") or []
     for item in value if isinstance(value, list) else [value]:
         entry = check_compose_keys(
@@ -95,10 +99,11 @@ def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
         )
         if (form := as_str(entry.get("format"), where)) not in ("", "raw"):
             raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or remove the key")
-        path = compose.resolve_path(as_str(entry.get("path"), where))
-        exists = os.path.exists(path)
+        written = as_str(entry.get("path"), where)
+        path = compose.resolve_path(written)
+        exists = recorded.get(written) is not None or os.path.exists(path)
         is_required = as_bool(entry.get("required", True), f"{where}.required")
-        file = env_file_name(path, compose.directory)
+        file = written if written in recorded else env_file_name(path, compose.directory)
         is_imported = bool(variables_of_file(stored.values, file))
         supplied = supply_env_file(stored.values, file, () if exists else stored.inherited_by(name))
         yield EnvFile(
@@ -108,6 +113,7 @@ def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
             is_read=not is_imported if exists else is_required and not supplied,
             is_imported=is_imported,
             stored=supplied,
+            recorded=recorded.get(written),
         )
 
 

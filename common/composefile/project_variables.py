@@ -22,6 +22,7 @@ class ProjectVariables(NamedTuple):
     files: Mapping[str, Collection[str]] = {}
     stored: StoredVariables = StoredVariables()
     included: Mapping[str, Mapping[str, str]] = {}  # the contents of the env files of included projects, by path
+    recorded_files: Mapping[str, Mapping[str, dict[str, str] | None]] = {}  # see EditableRevision.env_files
 
 
 def read_project_variables(

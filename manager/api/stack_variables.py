@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
@@ -11,13 +12,16 @@ from common.api import http
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.compose.variables import project_variables, split_variable_key, variable_key
-from common.errors import Unavailable
+from common.errors import NotFound, Unavailable
 from common.model.variables import StoredVariable, VariablesUpdate
+from common.protocol.editable_revision import EditableRevision
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
 from manager.stacks.apply_variables import find_unapplied_variables
 from manager.stacks.deployed_variables import describe_stored_variables
+from manager.stacks.editable_revision import describe_editable_revision
+from manager.stacks.revisions import find_stack, get_stack_revision, unseal_templates
 from manager.stacks.unused_variables import find_unused_in_stack
 from manager.stacks.variables import find_stack_variables, read_variable_set, store_variable_set, update_variables
 from manager.store.base import Change, StoreView
@@ -51,9 +55,19 @@ class StackVariablesApi(Endpoints):
         if http.query_bool(request, "unused"):
             stored = stored._replace(unused=find_unused_in_stack(self._context.view, stack, self._context.vault))
         body = stored.to_json() if http.query_bool(request, "files") else project_variables(stored.values)
+        if number := http.query_int(request, "revision"):
+            body = {**stored.to_json(), "Editable": await self._describe_revision(stack, number)}
         response = http.json_response(body)
         response.headers["Cache-Control"] = "no-store"
         return response
+
+    async def _describe_revision(self, name: str, number: int) -> EditableRevision:
+        stack = find_stack(self._context.view, name)
+        if stack is None:
+            raise NotFound(f"stack {name} has no revisions: deploy it from its compose file", ("stack", name))
+        revision = get_stack_revision(stack, number)
+        templates = unseal_templates(stack, revision, self._context.vault)
+        return await asyncio.to_thread(describe_editable_revision, revision, templates)
 
     async def update(self, request: web.Request) -> web.Response:
         """Set and unset variables in one transaction, without changing any service."""

@@ -62,7 +62,7 @@ def _stored_value_key(file: EnvFileTemplate, name: str) -> str:
 
 
 def effective_values(template: VariableTemplate) -> dict[str, str | None]:
-    return {**_merge_env_files(template), **template.values}
+    return {**merge_env_files(template), **template.values}
 
 
 def with_stored_values(template: VariableTemplate, stored: Mapping[str, str]) -> VariableTemplate:
@@ -105,10 +105,11 @@ class TemplateChange:
             if key == "environment" or self._changed & referenced_variables(source):
                 where = f"{self._where}.{key}"
                 try:
-                    old = self._evaluate(self._old, key)
+                    old = evaluate_setting(self._old, self._where, key, self._budget)
                 except ComposeError:  # an included project has its own variables
                     raise CheckoutRequired(f"{where} needs the project's files") from None
-                updated[key] = _carry_change(deployed.get(key), old, self._evaluate(self._new, key), where)
+                new = evaluate_setting(self._new, self._where, key, self._budget)
+                updated[key] = carry_change(deployed.get(key), old, new, where)
         return updated
 
     def update_content(self, definition: Mapping[str, Any], deployed: bytes) -> bytes:
@@ -123,23 +124,24 @@ class TemplateChange:
             raise ComposeError(self._where, f"the variable {name} is not set")
         return value.encode()
 
-    def _evaluate(self, template: VariableTemplate, key: str) -> Any:
-        where = f"{self._where}.{key}"
-        env = {name: value for name, value in template.values.items() if value is not None}
-        value = interpolate(template.settings[key], env, where, budget=self._budget)
-        if key in ("command", "entrypoint") and isinstance(value, str):
-            return normalize_command(value, where, compose_mode=True)
-        if key != "environment" or not where.startswith("services."):
-            return value
 
-        inline = as_key_value_map(value, where)
-        inherited = {name: env.get(name) for name, text in inline.items() if text is None}
-        environment = {**_merge_env_files(template), **inline, **inherited}
-        self._budget.add_characters(sum(len(text or "") for text in environment.values()), where)
-        return environment
+def evaluate_setting(template: VariableTemplate, owner: str, key: str, budget: ComposeExpansionBudget) -> Any:
+    where = f"{owner}.{key}"
+    env = {name: value for name, value in template.values.items() if value is not None}
+    value = interpolate(template.settings[key], env, where, budget=budget)
+    if key in ("command", "entrypoint") and isinstance(value, str):
+        return normalize_command(value, where, compose_mode=True)
+    if key != "environment" or not where.startswith("services."):
+        return value
+
+    inline = as_key_value_map(value, where)
+    inherited = {name: env.get(name) for name, text in inline.items() if text is None}
+    environment = {**merge_env_files(template), **inline, **inherited}
+    budget.add_characters(sum(len(text or "") for text in environment.values()), where)
+    return environment
 
 
-def _merge_env_files(template: VariableTemplate) -> dict[str, str]:
+def merge_env_files(template: VariableTemplate) -> dict[str, str]:
     merged: dict[str, str] = {}
     for values in template.env_files:
         merged |= template.stored if values is None else values
@@ -148,7 +150,7 @@ def _merge_env_files(template: VariableTemplate) -> dict[str, str]:
     return merged
 
 
-def _carry_change(deployed: Any, old: Any, new: Any, where: str) -> Any:
+def carry_change(deployed: Any, old: Any, new: Any, where: str) -> Any:
     """Return `deployed` with the difference between `old` and `new`, keeping what normalization has added."""
     if old == new:
         return deployed
@@ -162,9 +164,7 @@ def _carry_change(deployed: Any, old: Any, new: Any, where: str) -> Any:
 
     merged = {}
     for key in {**deployed, **old, **new}:
-        value = _carry_change(
-            deployed.get(key, _ABSENT), old.get(key, _ABSENT), new.get(key, _ABSENT), f"{where}.{key}"
-        )
+        value = carry_change(deployed.get(key, _ABSENT), old.get(key, _ABSENT), new.get(key, _ABSENT), f"{where}.{key}")
         if value is not _ABSENT:
             merged[key] = value
     return merged

@@ -112,6 +112,8 @@ def test_editing_a_stack_keeps_its_file_based_secret(page: Page, shoald: Daemon,
     assert shoald.shoal("up", "-d", "-f", str(file), "-p", "wiki").returncode == 0
     secrets = shoald.docker("secret", "ls", "-q")
     open_route(page, "deploy?stack=wiki", fresh=True)
+    button(page, "Reveal values and edit").click()
+    page.get_by_label("Compose file").fill("")
     button(page, "Load into editor").click()
     button(page, "Preview changes").click()
     expect(page.get_by_text("No changes: wiki already matches the compose file.")).to_be_visible()
@@ -120,6 +122,20 @@ def test_editing_a_stack_keeps_its_file_based_secret(page: Page, shoald: Daemon,
     show_plan(page, "wiki", page.get_by_label("Compose file").input_value().replace("red", "blue"))
     deploy(page, "wiki")
     assert shoald.docker("secret", "ls", "-q") == secrets
+
+
+def test_rotation_reaches_an_edited_stack(page: Page, shoald: Daemon, tmp_path: Path) -> None:
+    (tmp_path / "app.env").write_text("LOCAL=kept")
+    file = tmp_path / "compose.yaml"
+    file.write_text(COMPOSE_FILE.replace("<b>red</b>", "red-${PASSWORD:?}") + "    env_file: app.env\n    init: true\n")
+    assert shoald.shoal("env", "set", "-p", "crm", "PASSWORD=first").returncode == 0
+    assert shoald.shoal("up", "-d", "-f", str(file), "-p", "crm").returncode == 0
+    open_route(page, "deploy?stack=crm", fresh=True)
+    button(page, "Reveal values and edit").click()
+    show_plan(page, "crm", page.get_by_label("Compose file").input_value().replace("red-$", "blue-$"))
+    deploy(page, "crm")
+    assert shoald.shoal("env", "set", "-p", "crm", "PASSWORD=second", "--apply").returncode == 0
+    assert shoald.docker(*INSPECT, "crm_web").strip() == "[COLOUR=blue-second LOCAL=kept]"
 
 
 def test_overview_and_stack_show_which_revision_failed(page: Page, shoald: Daemon) -> None:

@@ -21,11 +21,13 @@ class ComposeTextRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Holds a compose file entered in the dashboard. `name` is the stack name.
 
     `deployed` lists the stack's existing secrets and configs, such as "secrets.key". They keep their data unless the text provides it.
+    `revision` is the one that the text was made from, which supplies the values and env files of its checkout.
     """
 
     name: str
     text: str
     deployed: list[str] = []
+    revision: int = 0
 
 
 def routes(builder: LocalImageBuilder, manager: LocalManagerClient) -> list[web.RouteDef]:
@@ -50,7 +52,9 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
-    stored = await manager.get(f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values", {"files": "1"})
+    query = {"files": "1", "revision": str(file.revision)}
+    stored = await manager.get(f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values", query)
     async with http.interrupt_on_disconnect(request):
         deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
-    return http.json_response({"deployment": replace(deployment, author=caller.current_caller().name)})
+    deployment = replace(deployment, author=caller.current_caller().name)
+    return http.json_response({"deployment": deployment, "revision": file.revision if "Editable" in stored else 0})

@@ -9,7 +9,7 @@ import {
   maskValues,
 } from "./steps";
 import { withRunningImages } from "./running-images";
-import { toComposeYaml } from "./yaml";
+import { escapeDollars, toComposeYaml } from "./yaml";
 
 const plan: Plan = {
   Name: "shop",
@@ -106,7 +106,7 @@ test("a project serializes to a compose file", () => {
       },
     },
   };
-  expect(toComposeYaml(project)).toBe(`services:
+  expect(toComposeYaml(escapeDollars(project))).toBe(`services:
   web:
     image: nginx:1.27
     command:

@@ -15,8 +15,11 @@ import { RolloutProgress } from "./progress";
 import { type Deployment, fetchDeployedSpecs, withRunningImages } from "./running-images";
 import { type ComposeError, type Plan, parseComposeErrors } from "./steps";
 
+/** Identifies the revision that a draft was loaded from. */
+const NO_BASE = { stack: "", revision: 0 };
+
 /** The draft is module state so that it survives navigation to other pages. `maskedText` is shown instead of `text`. */
-const draft = signal({ name: "", text: "", maskedText: "", isEdited: false });
+const draft = signal({ name: "", text: "", maskedText: "", isEdited: false, base: NO_BASE });
 
 /** A pending plan. `apply` applies it and returns the changes that were made. */
 interface PendingPlan {
@@ -24,10 +27,13 @@ interface PendingPlan {
   apply: () => Promise<Plan>;
 }
 
-async function planDeployment(name: string, text: string): Promise<PendingPlan> {
+async function planDeployment(name: string, text: string, revision: number): Promise<PendingPlan> {
   const current = stacks.value.has(name) ? (await fetchStackDetails(name)).Revisions.at(-1) : undefined;
   const deployed = Object.keys(current?.Contents ?? {}); // these need no file
-  const parsed = await sendJson<{ deployment: Deployment }>("POST", "/dashboard/project", { name, text, deployed });
+  const request = { name, text, deployed, revision };
+  const parsed = await sendJson<{ deployment: Deployment; revision?: number }>("POST", "/dashboard/project", request);
+  if (revision && parsed.revision !== revision)
+    throw new Error("This node cannot resolve the file's variables: finish the upgrade, or deploy with `shoal up`.");
   const deployment = withRunningImages(name, parsed.deployment, current ? await fetchDeployedSpecs(name) : []);
   const post = (query: string): Promise<Plan> => sendJson<Plan>("POST", `${stackPath(name)}${query}`, deployment);
   return { plan: await post("?dry-run=1"), apply: () => post("") };
@@ -50,9 +56,10 @@ export default function Deploy({ query }: PageProps) {
     // Text without pending edits is loaded again, because the stack may have been deployed since.
     const hasPendingEdits = draft.value.name === requestedStack && draft.value.isEdited;
     if (requestedStack && !hasPendingEdits)
-      updateDraft({ name: requestedStack, text: "", maskedText: "", isEdited: false });
+      updateDraft({ name: requestedStack, text: "", maskedText: "", isEdited: false, base: NO_BASE });
   }, [requestedStack]);
-  const { name, text, maskedText, isEdited } = draft.value;
+  const { name, text, maskedText, isEdited, base } = draft.value;
+  const baseRevision = base.stack === name ? base.revision : 0;
   const isMasked = maskedText !== "" && maskedText !== text;
   const [errors, setErrors] = useState<ComposeError[]>([]);
   const [jumpTarget, setJumpTarget] = useState<{ line: number } | null>(null);
@@ -87,7 +94,7 @@ export default function Deploy({ query }: PageProps) {
       toast(`Deployed ${Name} (revision ${Revision}).`);
     });
   const openFile = async (file: File | undefined): Promise<void> => {
-    if (file) updateDraft({ text: await file.text(), maskedText: "", isEdited: true });
+    if (file) updateDraft({ text: await file.text(), maskedText: "", isEdited: true, base: NO_BASE });
   };
   return (
     <>
@@ -96,7 +103,7 @@ export default function Deploy({ query }: PageProps) {
         class="deploy"
         onSubmit={(event) => {
           event.preventDefault();
-          void previewPlan(() => planDeployment(name, text));
+          void previewPlan(() => planDeployment(name, text, baseRevision));
         }}
       >
         <div class="deploy-top">
@@ -123,7 +130,9 @@ export default function Deploy({ query }: PageProps) {
               name={name}
               revision={stacks.value.get(name)?.revision ?? 0}
               autoLoad={name === requestedStack && !text && !isEdited}
-              onEdit={(text, maskedText) => updateDraft({ text, maskedText, isEdited: false })}
+              onEdit={(text, maskedText, revision) =>
+                updateDraft({ text, maskedText, isEdited: false, base: { stack: name, revision } })
+              }
               onRollback={(revision) => void previewPlan(() => planRollback(name, revision))}
             />
           )}

@@ -1,9 +1,11 @@
 import { useEffect, useState } from "preact/hooks";
+import { getJson } from "../api";
 import { type Revision, stackPath } from "../stacks/history";
 import { useFetch } from "../ui/data-hooks";
 import { formatAge } from "../ui/time";
-import { toComposeYaml } from "./yaml";
-import { useStoredValues } from "../variables/requests";
+import { toast } from "../ui/toast";
+import { escapeDollars, toComposeYaml } from "./yaml";
+import { useStoredValues, variablesPath } from "../variables/requests";
 import { maskSettings } from "../variables/masking";
 
 interface RevisionWithProject extends Revision {
@@ -16,7 +18,8 @@ interface Props {
   revision: number;
   /** If set, the current revision is loaded into the editor as soon as it arrives. */
   autoLoad: boolean;
-  onEdit: (text: string, maskedText: string) => void;
+  /** `base` is the revision that the text's references and env files need, or 0. */
+  onEdit: (text: string, maskedText: string, base: number) => void;
   onRollback: (to: number) => void;
 }
 
@@ -25,11 +28,15 @@ export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEd
   const [stack, , reload] = useFetch<{ Revisions: RevisionWithProject[] }>(stackPath(name));
   const [selected, setSelected] = useState(0);
   const stored = useStoredValues(name);
-  const edit = ({ Project }: RevisionWithProject): void =>
-    onEdit(
-      toComposeYaml(Project),
-      toComposeYaml(Project, (project) => maskSettings(project, stored ?? [])),
-    );
+  const load = async ({ Number: number, Project }: RevisionWithProject): Promise<void> => {
+    const path = `${variablesPath(name)}/values?files=1&revision=${number}`;
+    const { Editable } = await getJson<{ Editable?: { Project: typeof Project } }>(path);
+    const project = Editable?.Project ?? escapeDollars(Project); // managers before 0.5.0 return no references
+    const masked = toComposeYaml(project, (unmasked) => maskSettings(unmasked, stored ?? []));
+    onEdit(toComposeYaml(project), masked, Editable ? number : 0);
+  };
+  const edit = (revision: RevisionWithProject): void =>
+    void load(revision).catch((error: unknown) => toast(error instanceof Error ? error.message : String(error), true));
   const newest = stack?.Revisions.at(-1)?.Number ?? currentRevision;
   useEffect(() => {
     if (newest !== currentRevision) void reload();

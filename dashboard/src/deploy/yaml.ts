@@ -4,8 +4,7 @@ const PLAIN_SCALAR = /^(?!(?:true|false|yes|no|on|off|null|y|n)$)[a-z_./][\w./@-
 
 function formatScalar(value: unknown): string {
   if (typeof value !== "string") return JSON.stringify(value ?? null);
-  const text = value.replaceAll("$", "$$$$"); // escape variable interpolation
-  return PLAIN_SCALAR.test(text) ? text : JSON.stringify(text);
+  return PLAIN_SCALAR.test(value) ? value : JSON.stringify(value);
 }
 
 function isEmpty(value: unknown): boolean {
@@ -53,7 +52,13 @@ function hasDefaultRestartPolicy(service: Entry, deploy: Entry): boolean {
   );
 }
 
-/** Serializes `project`, which maps section names to their contents. Empty sections are omitted. */
+/** Protects the values of a project that is already interpolated from another interpolation. */
+export function escapeDollars(project: Project): Project {
+  const escape = (_: string, value: unknown) => (typeof value === "string" ? value.replaceAll("$", "$$$$") : value);
+  return JSON.parse(JSON.stringify(project, escape)) as Project;
+}
+
+/** Serializes `project`, which maps section names to their uninterpolated contents. Empty sections are omitted. */
 export function toComposeYaml(project: Project, mask = (unmasked: Project) => unmasked): string {
   const services = Object.entries(project.services ?? {}).map(([name, service]) => [
     name,

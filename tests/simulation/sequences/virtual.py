@@ -185,10 +185,13 @@ class VirtualCluster:
         require(status in (200, 404), "api-responds", body)
         return msgspec.json.decode(body) if status == 200 else None
 
+    def post(self, path: str, body: Any) -> Any:
+        return DaemonClient(ENDPOINT, connect=self._connect).post(path, body)
+
     def find_prunable_volumes(self, names: set[str]) -> set[str]:
         """Send the query that a node sends before it prunes volumes."""
         query = {"kind": "volume", "candidates": [{"name": name} for name in sorted(names)]}
-        return names.difference(DaemonClient(ENDPOINT, connect=self._connect).post(references.PATH, query))
+        return names.difference(self.post(references.PATH, query))
 
     def containers(self, stack: str) -> list[Container]:
         running = map(self._world.container, self._world.running_tasks.values())

@@ -37,6 +37,7 @@ import common.protocol.cluster_backup
 import common.protocol.cluster_recovery
 import common.protocol.compose_import_api
 import common.protocol.doctor
+import common.protocol.editable_revision
 import common.protocol.gitops_api
 import common.protocol.node_data
 import common.protocol.project_files_api
@@ -477,6 +478,7 @@ API: dict[str, Any] = {
     "notification receiver request": manager.controllers.notifications.endpoints.CreateAlertReceiverRequest,
     "notification webhook body": manager.controllers.notifications.formatting.Notification,
     "dashboard ticket request": cli.dashboard.server.DashboardLoginRequest,
+    "editable revision": common.protocol.editable_revision.EditableRevision,
     "dashboard compose file request": worker.api.dashboard.ComposeTextRequest,
     "task action metric label": worker.agent.actions.TaskActionKind,
 }

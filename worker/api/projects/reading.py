@@ -33,6 +33,7 @@ from common.composefile.templates import build_variable_templates
 from common.errors import InvalidArgument
 from common.model import Deployment
 from common.model.stack import VariableTemplate
+from common.protocol.editable_revision import EditableRevision, with_fixed_uses
 from worker.api.projects.job_types import ReadComposeJob
 from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import die_with_parent
@@ -47,6 +48,9 @@ def read_compose_project(
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     reader = ProjectFileReader()
     variables = read_project_variables(reader, os.path.dirname(path), StoredVariables.from_json(stored), shell={})
+    base = msgspec.convert(stored.get("Editable", {}), EditableRevision)
+    layers = variables.layers._replace(dotenv={**variables.layers.dotenv, **base.defaults}, shell=base.overrides)
+    variables = variables._replace(layers=layers, recorded_files=base.env_files)
     compose = load_compose([path], variables, compose_mode=True, name=stack, reader=reader)
     try:
         compose, inactive = apply_profiles(compose, compose.env.get("COMPOSE_PROFILES", ""))
@@ -74,11 +78,26 @@ def read_compose_project(
         project=project,
         contents=contents,
         keep_contents=kept,
-        templates=msgspec.convert(build_variable_templates(compose), dict[str, VariableTemplate]),
+        templates=_build_templates(compose, base, kept),
         legacy_services=before,
         inactive=inactive,
         notes=[*compose.warnings, *notes],
     )
+
+
+def _build_templates(
+    compose: MergedComposeFiles, base: EditableRevision, kept: Collection[str]
+) -> dict[str, VariableTemplate]:
+    """Return the project's templates, with what only the edited revision `base` knows."""
+    templates = msgspec.convert(build_variable_templates(compose), dict[str, VariableTemplate])
+    for where, original in base.templates.items():
+        section, _, key = where.partition(".")
+        if where in templates or key in compose.sections.get(section, {}):
+            template = with_fixed_uses(
+                templates.get(where, VariableTemplate()), original, compose.variables.layers.stored
+            )
+            templates[where] = msgspec.structs.replace(template, untracked=original.untracked and where in kept)
+    return templates
 
 
 def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:

@@ -1,0 +1,60 @@
+"""Tests that a stack keeps its variables through the requests of the dashboard's editor."""
+
+import json
+import os
+from unittest.mock import patch
+
+import msgspec
+import pytest
+
+from tests.simulation.variables.checkout import STACK_PATH, Checkout
+from worker.api.projects.reading import read_compose_project
+
+
+def edit(editor: Checkout, **settings: object) -> str:
+    """Deploy the current revision with more settings for web, from an empty directory. Return the edited text."""
+    stored = editor.cluster.get(f"{STACK_PATH}/variables/values?files=1&revision={editor.revision()}")
+    project = stored["Editable"]["Project"]
+    text = json.dumps(project | {"services": {"web": project["services"]["web"] | settings}})
+    editor.write({"edited.yaml": text})
+    deployment = read_compose_project(str(editor.directory / "edited.yaml"), "shop", (), stored)
+    editor.cluster.post(STACK_PATH, msgspec.to_builtins(deployment))
+    editor.cluster.wait(30)
+    return text
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "environment: [KEY, UNSET, 'URL=pg://${KEY:?}@$LOCAL/$TYPED/$$KEY'], user: $$KEY",
+        "env_file: [local.env, ../imported.env, {path: missing.env, required: false}], environment: {B: inline}",
+        "env_file: .env",
+        "command: 'serve $KEY > log', labels: [a=$KEY], deploy: {labels: [a=$KEY]}",
+        "x-shoal: {web: 'http://$KEY.example.com:80'}",
+    ],
+)
+def test_rotation_reaches_an_edited_stack(laptop: Checkout, clone: Checkout, setting: str) -> None:
+    laptop.write({".env": "LOCAL=db", "local.env": "A='$a'\nB=b", "../imported.env": "KEY=revoked"})
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, {setting}}}}}"})
+    laptop.shoal("env import ../imported.env" if "imported" in setting else "env set KEY=revoked")
+    with patch.dict(os.environ, TYPED="shell"):
+        laptop.shoal("up --wait")
+    deployed = laptop.service()["Spec"]
+    assert "revoked" not in edit(clone)
+    assert laptop.service()["Spec"] == deployed
+
+    edit(clone, mem_limit="64m")
+    edited = json.dumps(laptop.service()["Spec"])
+    laptop.shoal("env set KEY=rotated --apply")
+    assert json.dumps(laptop.service()["Spec"]) == edited.replace("revoked", "rotated") != edited
+
+
+@pytest.mark.parametrize("setting", ["image: app:$KEY", "image: app, env_file: local.env"])
+def test_variable_that_needs_the_checkout_is_still_refused_after_an_edit(
+    laptop: Checkout, clone: Checkout, setting: str
+) -> None:
+    laptop.write({"local.env": "URL=pg://$KEY", "compose.yaml": f"services: {{web: {{{setting}}}}}"})
+    laptop.shoal("env set KEY=1")
+    laptop.shoal("up --wait")
+    edit(clone, mem_limit="64m")
+    assert "needs the project's files" in laptop.shoal("env set KEY=2 --apply", 1)
