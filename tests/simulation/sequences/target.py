@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from tests.simulation.sequences.desired_state import StateChange
 from tests.simulation.sequences.project import Container
 
 COMMAND_TIMEOUT = 400  # seconds; more than the longest documented wait
@@ -48,6 +49,9 @@ class Target(Protocol):
     def wait(self, seconds: float) -> None: ...
 
     def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result: ...
+
+    def take_state_changes(self) -> list[StateChange]:
+        """Return what the last command did to the desired state, or nothing if that is not observed."""
 
     def get(self, path: str) -> Any:
         """Return the API's response, or None for status 404."""
