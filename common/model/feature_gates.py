@@ -42,6 +42,7 @@ OPERATIONS = "managed operations"  # an older leader would stop services in any 
 DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and would wait for skipped migrations
 STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
 ENV_FILES = "env files"  # an older manager would mix the variables of all imported files
+VARIABLE_REFERENCES = "variable references"  # an older manager would not update the values that refer to a variable
 STACK_BUILDS = "stack builds"  # an older leader would ignore the user of a followed stack, and requests to poll
 FILE_GENERATIONS = "file generations"  # an older node would drop `Task.project_files`
 REPOSITORY_REPORTS = "repository reports"  # an older node does not report which backups it hosts
@@ -66,6 +67,7 @@ SUPPORTED_FEATURES = [
     DEPLOY_PROGRESS,
     STACK_VARIABLES,
     ENV_FILES,
+    VARIABLE_REFERENCES,
     STACK_BUILDS,
     REPOSITORY_REPORTS,
     FILE_GENERATIONS,

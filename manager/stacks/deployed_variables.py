@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from common.compose.variables import StoredVariables, digest_value, project_variables, split_variable_key, variable_key
 from common.errors import Conflict
 from common.model import Deployment
-from common.model.feature_gates import ENV_FILES, MAINTENANCE
+from common.model.feature_gates import ENV_FILES, VARIABLE_REFERENCES
 from common.model.stack import VariableTemplate
 from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
@@ -37,7 +37,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         local_digests=_digest_local_values(name, templates.values()),
         deployed={key: describe_sources(template) for key, template in templates.items()},
         shared_with=[*scope.withheld] if scope.is_shared else None,
-        references=None if find_outdated_manager(view, MAINTENANCE) else references,
+        references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
     )
 
 

@@ -27,6 +27,7 @@ from common.model.feature_gates import (
     OPERATIONS,
     STACK_BUILDS,
     STACK_VARIABLES,
+    VARIABLE_REFERENCES,
 )
 from common.reasons import ErrorCode
 from common.version import NODE_VERSION, describe_unsupported_release
@@ -128,7 +129,7 @@ def _describe_ignored_env_files(view: StoreView, features: Collection[str]) -> l
 
 
 def _describe_ignored_references(view: StoreView, features: Collection[str]) -> list[str]:
-    if MAINTENANCE in features:
+    if VARIABLE_REFERENCES in features:
         return []
     records = view.all(StackVariables)
     names = [record.spec.name for record in records if any(each.sealed_expressions for each in record.variables)]
