@@ -18,7 +18,7 @@ from tests.apps.traffic import Traffic, send_traffic
 from tests.apps.visitors import REQUEST_ERRORS, PhpVisitor
 from tests.databases.bank_cluster import HOST_MOUNTS
 from tests.harness.lab import ClusterLab, call_host_api, lab
-from tests.harness.netns import run_in_netns
+from tests.harness.machine import run_in_netns
 
 STARTUP_TIME = 10  # seconds
 PORTS = {"nginx": 8081, "nginx_neighbor": 8082, "caddy": 8083, "caddy_neighbor": 8084}

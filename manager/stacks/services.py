@@ -118,8 +118,6 @@ def plan_service(
     if has_same_spec and not _is_update_stuck(existing):
         kept = existing if existing.spec.labels == updated.spec.labels else updated
         kept = replace(kept, credentials=credentials)
-        if has_inferred_order(kept):
-            kept = with_policy(kept)
         return _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns and not existing.stopped)
 
     step = _describe_update(view, desired, existing, updated)
@@ -179,6 +177,9 @@ def _plan_unchanged_service(
     view: StoreView, desired: DesiredService, existing: Service, kept: Service, ids: IdGenerator, *, reruns: bool
 ) -> ObjectDeployPlan:
     """Start a stopped service or rerun its exited tasks, if requested. `kept` has the new markers and credentials."""
+    if has_inferred_order(kept):
+        kept = with_policy(kept)
+
     step = _keep_step(desired)
     if existing.stopped and desired.start_stopped:
         changes = start_service(view, replace(kept, stopped=True), ids)
