@@ -212,11 +212,6 @@ async def test_request_to_dead_task_is_retried_when_safe(testbed: ProxyTestbed) 
         received_methods.append((await reader.readline()).decode().split()[0])
         writer.transport.abort()
 
-    async def post() -> int:
-        # on a reused connection, HAProxy closes without a response
-        async with client_pinned_to(LOOPBACK_ADDRESS) as new_client:
-            return (await new_client.post(URL)).status
-
     unused_address, aborting_address = "127.0.1.8", "127.0.1.9"
     async with (
         client_pinned_to(LOOPBACK_ADDRESS) as client,
@@ -227,7 +222,7 @@ async def test_request_to_dead_task_is_retried_when_safe(testbed: ProxyTestbed) 
         await testbed.set_services(service("s1", SHOP_ROUTE, tasks=(aborting_address, TASK_ADDRESSES[0])))
         assert {(await client.get(URL)).status for _ in range(6)} == {200}
         assert {*received_methods} == {"GET"}
-        responses = [await post() for _ in range(6)]
+        responses = [(await client.post(URL)).status for _ in range(6)]
         assert (responses.count(200), responses.count(502)) == (3, 3)
         assert received_methods.count("POST") == 3
 

@@ -15,8 +15,10 @@ from worker.proxy.cors import cors_header_rules, cors_preflight_rules
 from worker.proxy.frontends import HTTPS_ORIGIN
 from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR
 from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.retries import http_server_options, retry_rules
 from worker.proxy.sites import ProxySite, ServiceBackendPool
 from worker.proxy.slots import FREE_SLOT, HAProxyServerSlot
+from worker.proxy.version import HAProxyVersion
 
 _DISABLED_SERVER = "0.0.0.0:1 disabled"
 _IS_HTTPS = "{ var(txn.scheme) -m str https }"
@@ -29,7 +31,6 @@ _COMPRESSIBLE_TYPES = (
 # without a length that starts with a small chunk counts as one. An http-response rule would run too late to prevent compression.
 _UNCOMPRESSED_STREAM_RULES = (
     "  .if version_before(2.8)",
-    "  tcp-response inspect-delay 24d",
     "  tcp-response content lua.skip_compression if { status 200 } !{ res.hdr(content-length) -m found } { res.body_len lt 1024 }",
     "  http-response del-header Content-Encoding if { res.hdr(content-encoding) -m str identity }",
     "  .endif",
@@ -52,6 +53,7 @@ def render_http_backend(
             *_rewrite_rules(route),
             *_response_rules(plan, route),
             *_transport_rules(route),
+            *retry_rules(plan, route),
             *_server_lines(plan, site, servers),
             *(f"  {line}" for line in route.haproxy_config),
         )
@@ -151,8 +153,7 @@ def _response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
 
 
 def _transport_rules(route: WebRoute) -> Iterator[str]:
-    """Yield the retry, timeout, compression and sticky session rules. Only safe methods are retried, and streams get a long timeout."""
-    yield "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
+    """Yield the timeout, compression and sticky session rules. Streams get a long timeout."""
     if route.timeout:
         yield f"  timeout server {max(1, min(route.timeout, MAX_ROUTE_TIMEOUT) // 1_000_000)}ms"
     events, grpc = "{ req.hdr(accept) -m sub text/event-stream }", "{ req.hdr(content-type) -m beg application/grpc }"
@@ -172,19 +173,23 @@ def _transport_rules(route: WebRoute) -> Iterator[str]:
 
 
 def haproxy_add_server_commands(
-    sites: Iterable[ProxySite], before: Container[tuple[str, str]], after: Iterable[tuple[str, str]]
+    sites: Iterable[ProxySite],
+    before: Container[tuple[str, str]],
+    after: Iterable[tuple[str, str]],
+    version: HAProxyVersion,
 ) -> Iterator[str]:
     """Yield runtime API commands that add the servers missing from `before`. HAProxy rejects them if the backend does not exist yet."""
     pools = {(site.name, pool.service_id): pool for site in sites for pool in site.pools}
     for site, name in after:
         if (site, name) not in before:
-            yield f"add server {site}/{name} {_DISABLED_SERVER}{_server_options(pools[site, _service_id(name)])}"
+            options = _server_options(pools[site, _service_id(name)], version)
+            yield f"add server {site}/{name} {_DISABLED_SERVER}{options}"
 
 
 def _server_lines(
     plan: ProxyConfigPlan, site: ProxySite, servers: Mapping[tuple[str, str], HAProxyServerSlot]
 ) -> Iterator[str]:
-    options = {pool.service_id: _server_options(pool) for pool in site.pools}
+    options = {pool.service_id: _server_options(pool, plan.haproxy_version) for pool in site.pools}
     for source in plan.sources[:1]:
         yield f"  source {source}"
     for name in plan.servers.get(site.name, ()):
@@ -197,8 +202,8 @@ def _service_id(server: str) -> str:
     return server.rpartition(".")[0]
 
 
-def _server_options(pool: ServiceBackendPool) -> str:
-    passthrough = pool.route.tls == "passthrough"
-    protocols = {"h2c": " proto h2", "https": " ssl verify none alpn h2,http/1.1 sni var(txn.host)"}
-    headers = {"v1": " send-proxy", "v2": " send-proxy-v2"}
-    return ("" if passthrough else protocols.get(pool.route.protocol, "")) + headers.get(pool.route.proxy_protocol, "")
+def _server_options(pool: ServiceBackendPool, version: HAProxyVersion) -> str:
+    proxy_header = {"v1": " send-proxy", "v2": " send-proxy-v2"}.get(pool.route.proxy_protocol, "")
+    if pool.route.tls == "passthrough":
+        return proxy_header
+    return f" {http_server_options(pool.route, version)}{proxy_header}"

@@ -35,6 +35,7 @@ from worker.proxy.layout import (
     client_ca_path,
 )
 from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
+from worker.proxy.retries import MAX_RETRIES
 from worker.proxy.sites import ProxySite
 from worker.proxy.slots import HAProxyServerSlot
 from worker.proxy.spare_backends import DEFAULT_SITE, route_has_default_settings
@@ -115,12 +116,13 @@ def _static_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
 
 
 def _lua_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
-    """Return the Lua script and the user lists whose hashes it has to verify."""
+    """Return the Lua script, the names of the error pages, and the user lists whose hashes it has to verify."""
     userlists = {
         quoting.sanitize_name(id): data for id, data in plan.userlists.items() if needs_lua_password_check(data)
     }
     files = {
         f"{USERLISTS_DIR}/list": _join_lines(userlists).encode(),
+        f"{PAGES_DIR}/list": _join_lines(map(quoting.sanitize_name, plan.pages)).encode(),
         LUA_SCRIPT: Path(__file__).with_name(LUA_SCRIPT).read_bytes(),
     }
     return files | {f"{USERLISTS_DIR}/{id}": data for id, data in userlists.items()}
@@ -203,7 +205,7 @@ def _global_section(plan: ProxyConfigPlan) -> str:
 # requests in progress: a slow task's kernel still acknowledges them. A request that is sent afterward on a pooled connection is
 # detected by neither, and waits until the node is marked down (worker/proxy/servers.py). `tcp-ut` would detect it sooner, but Linux also
 # applies it to an upload that a healthy task is not reading yet.
-_DEFAULTS = """defaults
+_DEFAULTS = f"""defaults
   mode http
   option abortonclose
   option idle-close-on-response
@@ -213,7 +215,7 @@ _DEFAULTS = """defaults
   srvtcpka-idle 5s
   srvtcpka-intvl 2s
   srvtcpka-cnt 5
-  retries 3
+  retries {MAX_RETRIES}
   retry-on conn-failure empty-response
   timeout connect 2500ms
   timeout client 5m

@@ -29,7 +29,7 @@ from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, tls_hostnames
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.sites import ProxySite
 from worker.proxy.slots import ServerSlots
-from worker.proxy.version import FULL_SUPPORT_VERSION, HAProxyVersion, check_haproxy_version
+from worker.proxy.version import HAProxyVersion, check_haproxy_version
 
 if TYPE_CHECKING:
     from worker.proxy.local_ca import LocalCA
@@ -77,10 +77,11 @@ class ProxyConfigLoader:
         """Make the next `apply` start a new process."""
         self._passed_generation = -1
 
-    async def check_version(self) -> None:
-        """Raise Unavailable unless a supported version of HAProxy is installed."""
+    async def check_version(self) -> HAProxyVersion:
+        """Return the installed version of HAProxy. Raises Unavailable unless it is supported."""
         if (version := await check_haproxy_version()) != self.haproxy_version:
             self.haproxy_version, self._applied = version, None
+        return version
 
     async def apply(
         self, plan: ProxyConfigPlan, inputs: ProxyInputs, servers: ServerSlots, *, has_current_servers: bool
@@ -89,9 +90,7 @@ class ProxyConfigLoader:
         in_sync = has_current_servers and self._passed_generation == self._sockets.generation
         if in_sync and (plan, inputs.certificates) == self._applied:
             return
-        usable, version_errors = isolation.disable_unsupported_routes(
-            plan, self.haproxy_version or FULL_SUPPORT_VERSION
-        )
+        usable, version_errors = isolation.disable_unsupported_routes(plan, plan.haproxy_version)
         usable, errors = isolation.disable_unrenderable_routes(usable)
         pems, certificate_errors = self._select_certificates(plan.sites, inputs)
         usable = replace(usable, uncertified=frozenset(tls_hostnames(plan.sites).keys() - pems.keys()))

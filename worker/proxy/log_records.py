@@ -19,7 +19,7 @@ _FIELDS = (
     "%[capture.req.method,bytes(0,30),base64]",
     "%[var(txn.host),bytes(0,255),base64]",
     "%[var({path}),field(1,#),bytes(0,2000),base64]",
-    *("%ts", "%[var(txn.visitor)]"),
+    *("%[var(txn.termination)]/%ts", "%[var(txn.visitor)]"),
 )
 _ADDED_FIELD_DEFAULTS = ["--", "-"]  # for a process that 0.3.0 started
 _NO_SERVER = "<NOSRV>"
@@ -111,9 +111,15 @@ def parse_request_record(line: bytes) -> RequestRecord | None:
         method=_decode_field(method),
         host=_decode_field(host),
         path=_decode_field(path),
-        termination=state,
+        termination=_parse_termination(state),
         visitor=client if visitor == "-" else visitor,
     )
+
+
+def _parse_termination(field: str) -> str:
+    """Return the state that the Lua script recorded when it responded in HAProxy's place, or else HAProxy's own."""
+    recorded, _, own = field.rpartition("/")
+    return recorded.strip("-") or own
 
 
 def _decode_field(field: str) -> str:

@@ -14,6 +14,7 @@ from common.model.web import ProxyListenConfig
 from common.protocol.wire import WebSettings
 from worker.proxy.secret_files import normalize_ca_bundle, parse_htpasswd
 from worker.proxy.sites import ProxySite
+from worker.proxy.version import FULL_SUPPORT_VERSION, HAProxyVersion
 
 
 class ProxyInputs(msgspec.Struct, frozen=True, kw_only=True):
@@ -47,6 +48,7 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     uncertified: frozenset[str] = frozenset()
     listen: ProxyListenConfig = ProxyListenConfig()
     max_header_size: int = InputLimits().web_headers << 10
+    haproxy_version: HAProxyVersion = FULL_SUPPORT_VERSION
 
     @property
     def certified_hostnames(self) -> list[str]:

@@ -35,6 +35,7 @@ from worker.proxy.servers import ProxyServers
 from worker.proxy.sites import ProxySite, TaskWeights, find_held_sites
 from worker.proxy.spare_backends import HAProxyBackendAllocator
 from worker.proxy.traffic import ProxyTraffic
+from worker.proxy.version import HAProxyVersion
 
 PORT_RETRY_INTERVAL = 2.0  # seconds between attempts to bind ports that are in use
 _RETRY_DELAY = 10.0  # seconds before retrying if HAProxy failed or is not installed
@@ -224,12 +225,12 @@ class WebProxy:
         else:
             opened_generation = None
             try:
-                await self.loader.check_version()
+                version = await self.loader.check_version()
                 self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
                 opened_generation = self._sockets.generation
                 listen_errors = ", ".join(self._describe_listen_errors())  # now, while the ports have these owners
-                async with self._servers.update(desired.sites, desired.tasks, desired.held) as in_sync:
-                    await self._sync_routes(desired, in_sync)
+                async with self._servers.update(desired.sites, desired.tasks, desired.held, version) as in_sync:
+                    await self._sync_routes(desired, version, in_sync)
                 if self._sockets.conflicts or self._sockets.missing_addresses:
                     self._reconcile_delay = PORT_RETRY_INTERVAL
                 elif self.loader.is_fully_applied or desired.inputs is None:
@@ -248,14 +249,14 @@ class WebProxy:
         self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
         self._set_error("")
 
-    async def _sync_routes(self, desired: DesiredProxyState, in_sync: bool) -> None:
+    async def _sync_routes(self, desired: DesiredProxyState, version: HAProxyVersion, in_sync: bool) -> None:
         if desired.inputs is None and self.processes.pid:
             return  # keep the existing configuration until a manager responds
         inputs = desired.inputs or ProxyInputs()
-        plan = self._build_plan(desired, inputs)
+        plan = self._build_plan(desired, inputs, version)
         await self.loader.apply(plan, inputs, self._servers.slots, has_current_servers=in_sync)
 
-    def _build_plan(self, desired: DesiredProxyState, inputs: ProxyInputs) -> ProxyConfigPlan:
+    def _build_plan(self, desired: DesiredProxyState, inputs: ProxyInputs, version: HAProxyVersion) -> ProxyConfigPlan:
         servers: dict[str, list[str]] = {}
         for site, name in sorted(self._servers.slots):
             servers.setdefault(site, []).append(name)
@@ -270,6 +271,7 @@ class WebProxy:
             access_log=self._access_log.logs_all_requests,
             listen=self._sockets.config,
             max_header_size=current_limits().web_headers << 10,
+            haproxy_version=version,
         )
 
     def _describe_listen_errors(self) -> Iterator[str]:

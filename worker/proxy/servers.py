@@ -23,6 +23,7 @@ from worker.proxy.slots import (
     removed_route_slots,
     server_slot_update_commands,
 )
+from worker.proxy.version import HAProxyVersion
 
 IDLE_CLOSE_INTERVAL = 0.2  # seconds between attempts to close the connections to a removed task
 
@@ -46,7 +47,9 @@ class ProxyServers:
         self.slots, self._held = {}, frozenset()
 
     @asynccontextmanager
-    async def update(self, sites: Sequence[ProxySite], tasks: TaskWeights, held: frozenset[str]) -> AsyncIterator[bool]:
+    async def update(
+        self, sites: Sequence[ProxySite], tasks: TaskWeights, held: frozenset[str], version: HAProxyVersion
+    ) -> AsyncIterator[bool]:
         """Apply the tasks, and yield whether the active process accepted them. The caller then applies the routes.
 
         The servers of removed routes are disabled only afterward, when a shorter path may serve their requests.
@@ -60,7 +63,7 @@ class ProxyServers:
             accepted = await self._send(
                 (
                     *_add_held_commands(held_before, held),  # first, so that no request finds the backend empty
-                    *haproxy_add_server_commands(sites, before, self.slots),
+                    *haproxy_add_server_commands(sites, before, self.slots, version),
                     *server_slot_update_commands(remaining, self.slots),
                     *(f"del acl {HELD_BACKENDS_FILE} {name}" for name in (held_before or held) - held),
                 )

@@ -1,5 +1,5 @@
 -- Implements route features that HAProxy's configuration language lacks: forward authentication, htpasswd hash formats,
--- waiting for a task to start, and size limits for bodies without Content-Length.
+-- waiting for a task to start, errors for tasks that send no response, and size limits for bodies without Content-Length.
 
 local ITOA64 = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 local APR1_BYTE_ORDER = {{0, 6, 12}, {1, 7, 13}, {2, 8, 14}, {3, 9, 15}, {4, 10, 5}}
@@ -142,6 +142,49 @@ core.register_action("wait", { "http-req" }, function(txn, backend)
     core.msleep(100)
   end
 end, 1)
+
+-- The routes' custom error pages by name. Like the user lists, they are read once.
+local pages = {}
+
+for name in io.lines("pages/list") do
+  local file = assert(io.open("pages/" .. name, "rb"))
+  pages[name] = file:read("a")
+  file:close()
+end
+
+local BAD_GATEWAY = { status = 502, termination = "SH", title = "502 Bad Gateway" }
+local GATEWAY_TIMEOUT = { status = 504, termination = "sH", title = "504 Gateway Timeout" }
+local CLOCK_TOLERANCE = 2 -- milliseconds; timeouts and dates are rounded separately
+
+local function respond_with_error(txn, failure, page)
+  local reply = txn:reply()
+  reply:set_status(failure.status)
+  reply:add_header("content-type", "text/html; charset=utf-8")
+  reply:add_header("cache-control", "no-cache")
+  reply:set_body(pages[page] or "<h1>" .. failure.title .. "</h1>\nThe application did not respond.\n")
+  txn:set_var("txn.termination", failure.termination)
+  pcall(txn.done, txn) -- only a call without a reply stops forwarding the request, which would keep the stream open forever
+  txn:done(reply)
+end
+
+-- Returns whether HAProxy reports this failure itself: the client has left, or the response is invalid rather than missing.
+local function is_reported_by_haproxy(txn)
+  if not txn.req.may_recv then return false end -- HAProxy 2.4
+  local has_client_left = not txn.req:may_recv() and txn.req:input() + txn.req:output() == 0
+  return has_client_left or txn.res:may_recv()
+end
+
+-- Responds with an error when a request's last attempt has ended without a response (see retries.py).
+core.register_action("no_response", { "tcp-res" }, function(txn, bad_gateway_page, timeout_page)
+  if is_reported_by_haproxy(txn) then return act.CONTINUE end
+
+  local elapsed = txn.f:date(0, "ms") - txn:get_var("txn.last_attempt_at")
+  if elapsed + CLOCK_TOLERANCE < txn.f:cur_server_timeout() then
+    respond_with_error(txn, BAD_GATEWAY, bad_gateway_page)
+  else
+    respond_with_error(txn, GATEWAY_TIMEOUT, timeout_page)
+  end
+end, 2)
 
 -- Keeps HAProxy from compressing the response. The backend removes the header again.
 core.register_action("skip_compression", { "tcp-res" }, function(txn)

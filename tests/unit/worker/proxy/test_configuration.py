@@ -35,6 +35,7 @@ def test_generated_files_match_the_expected_output() -> None:
     assert texts.pop("shoal.lua")
     assert texts == {
         "accounts/list": "",
+        "pages/list": "",
         "routes": "www.example.com/ https://shop.example.com\nshop.example.com/ shop.example.com\n",
         "through": "",
         "certificates/list": "certificates/shop.example.com.pem shop.example.com\n"

@@ -1,0 +1,171 @@
+"""Tests which requests the real HAProxy repeats when a task fails, and what the client and the log receive."""
+
+import asyncio
+import json
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+from common.model import WebRoute
+from common.protocol.wire import WebSettings
+from tests.harness.wait import eventually
+from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, proxy_testbed, service
+from worker.proxy.local_ca import make_placeholder_certificate
+from worker.proxy.plan import ProxyInputs
+from worker.proxy.retries import MAX_RETRIES
+from worker.proxy.version import check_haproxy_version
+
+HOST = "shop.internal"
+TASK_ADDRESS = "127.0.1.9"
+CLOSED = "the task closed the connection without a response"
+each_http_version = pytest.mark.parametrize("version", ["--http1.1", "--http2"])
+
+
+class FailingTask:
+    """Serves HTTP/1.1 with keep-alive, and fails in the way that a request's path names."""
+
+    def __init__(self) -> None:
+        self.paths: list[str] = []
+        self.connections = 0
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.connections += 1
+        with closing(writer), suppress(asyncio.IncompleteReadError, ConnectionError):
+            is_reused = False
+            while await self._respond(reader, writer, is_reused=is_reused):
+                is_reused = True
+
+    async def _respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_reused: bool) -> bool:
+        words = (await reader.readuntil(b"\r\n\r\n")).decode().lower().split()
+        path = words[1]
+        self.paths.append(path)
+        if "expect:" in words:
+            writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        if "content-length:" in words and path != "/reset":
+            await reader.readexactly(int(words[words.index("content-length:") + 1]))
+
+        if path == "/invalid":
+            writer.write(b"nonsense\r\n\r\n")
+        if path in ("/hang", "/invalid"):
+            await reader.read()
+        elif path == "/" or (path == "/close-if-idle" and not is_reused):
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            return True
+        return False
+
+
+@pytest.fixture
+def task() -> FailingTask:
+    return FailingTask()
+
+
+@pytest.fixture
+async def testbed(tmp_path: Path, task: FailingTask) -> AsyncIterator[ProxyTestbed]:
+    async with (
+        proxy_testbed(tmp_path) as testbed,
+        await asyncio.start_server(task.serve, TASK_ADDRESS, PORT),
+    ):
+        await route_to_task(testbed, WebRoute(host=HOST))
+        yield testbed
+
+
+async def route_to_task(testbed: ProxyTestbed, *routes: WebRoute) -> None:
+    inputs = ProxyInputs(settings=WebSettings(pages={"sorry": b"Sorry"}))
+    await testbed.set_services(service("shop", *routes, tasks=(TASK_ADDRESS,)), needs=inputs)
+
+
+async def send(version: str, *requests: str, host: str = HOST) -> list[int]:
+    """Send requests over one connection, and return their statuses. Each is a path, followed by options for curl."""
+    arguments = []
+    for request in requests:
+        path, *options = request.split()
+        arguments += ["--next", version, "-sk", "-m20", "-o/dev/null", "-w%{http_code} ", *options]
+        arguments += ["--connect-to", f"::{LOOPBACK_ADDRESS}:", f"https://{host}{path}"]
+    process = await asyncio.create_subprocess_exec("curl", *arguments[1:], stdout=asyncio.subprocess.PIPE)
+    output, _ = await process.communicate()
+    return [*map(int, output.split())]
+
+
+async def logged_errors(testbed: ProxyTestbed, count: int) -> list[tuple[int, str]]:
+    await eventually(lambda: testbed.error_log.exists() and testbed.error_log.read_text().count("\n") >= count)
+    lines = map(json.loads, testbed.error_log.read_text().splitlines())
+    return [(line["status"], line["cause"]) for line in lines]
+
+
+@each_http_version
+async def test_unsafe_request_runs_once_if_its_task_dies(
+    testbed: ProxyTestbed, task: FailingTask, version: str
+) -> None:
+    assert await send(version, "/close -dx") == [502]
+    for options in ("-dx", "-XDELETE", "-dx -HExpect:100-continue"):
+        assert await send(version, "/", "/ -dx", f"/close {options}") == [200, 200, 502]
+    assert task.paths.count("/close") == 4
+    assert await logged_errors(testbed, 4) == [(502, CLOSED)] * 4
+
+
+async def test_interrupted_upload_runs_once(testbed: ProxyTestbed, task: FailingTask) -> None:
+    if await check_haproxy_version() < (3, 0):
+        pytest.skip("this HAProxy closes the client's connection if it cannot send the rest of a body")
+    upload = testbed.directory / "upload"
+    upload.write_bytes(bytes(20 << 20))
+    await send("--http2", "/", f"/reset -T{upload}")  # curl may fail to send before it reads the status
+    assert task.paths.count("/reset") == 1
+    assert await logged_errors(testbed, 1) == [(502, CLOSED)]
+
+
+@each_http_version
+async def test_safe_request_is_retried_by_the_proxy_only(
+    testbed: ProxyTestbed, task: FailingTask, version: str
+) -> None:
+    for options in ("", "--head", "-XOPTIONS"):
+        assert await send(version, "/", f"/close-if-idle {options}", "/", f"/close {options}") == [200, 200, 200, 502]
+    assert task.paths.count("/close") == 3 * (1 + MAX_RETRIES)
+    assert await logged_errors(testbed, 3) == [(502, CLOSED)] * 3
+
+
+@each_http_version
+async def test_only_safe_requests_use_idle_connections(testbed: ProxyTestbed, task: FailingTask, version: str) -> None:
+    pid = testbed.proxy.processes.pid
+    await route_to_task(testbed, WebRoute(host=HOST), WebRoute(host="added.internal"))
+    assert testbed.proxy.processes.pid == pid
+
+    for host in (HOST, "added.internal"):
+        assert await send(version, *("/", "/close-if-idle -dx") * 3, host=host) == [200] * 6
+    assert task.paths.count("/close-if-idle") == 6
+    assert task.connections < len(task.paths)
+
+
+async def test_new_tls_connection_keeps_its_server_name(testbed: ProxyTestbed, task: FailingTask) -> None:
+    names: set[str | None] = set()
+    certificate = testbed.directory / "task.pem"
+    certificate.write_bytes(make_placeholder_certificate(HOST))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate)
+    context.sni_callback = lambda _socket, name, _context: names.add(name)
+
+    async with await asyncio.start_server(task.serve, TASK_ADDRESS, 8443, ssl=context):
+        await route_to_task(testbed, WebRoute(host=HOST, port=8443, protocol="https"))
+        assert await send("--http2", "/", "/close-if-idle -dx", "/close -dx") == [200, 200, 502]
+    assert names == {HOST}
+
+
+@each_http_version
+async def test_other_failures_keep_their_causes(testbed: ProxyTestbed, version: str) -> None:
+    await route_to_task(testbed, WebRoute(host=HOST), WebRoute(host="slow.internal", timeout=100_000_000))
+    assert await send(version, "/", "/hang -dx -m0.3") == [200, 0], "a client that leaves is no error"
+    assert await send(version, "/", "/invalid -dx") == [200, 502]
+    assert await send(version, "/hang -dx", "/hang", host="slow.internal") == [504, 504]
+    assert await logged_errors(testbed, 3) == [
+        (502, "the task's response is not valid HTTP, or its headers are too large"),
+        *[(504, "the task did not respond within the route's timeout")] * 2,
+    ]
+
+
+async def test_error_has_the_routes_page_and_headers(testbed: ProxyTestbed) -> None:
+    route = WebRoute(host=HOST, errors={"502": "sorry"}, headers={"X-Shop": "yes"}, compress=True, max_body=1000)
+    await route_to_task(testbed, route)
+    response = await testbed.get(f"https://{HOST}/close", "--http2", "-dx")
+    assert (response.status, response.body, response.headers["x-shop"]) == (502, "Sorry", "yes")

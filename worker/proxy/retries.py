@@ -1,0 +1,89 @@
+"""Renders the rules that retry safe requests, and keep all others from running twice. It performs no I/O.
+
+If a task closes a connection without a response, HAProxy assumes that the connection was idle. It logs nothing, and makes the
+client repeat the request: it closes a reused HTTP/1.1 connection, or sends REFUSED_STREAM over HTTP/2. No setting turns that off.
+
+* The Lua action `no_response` runs just before that decision, and responds with 502 instead.
+* A request that cannot be retried gets a new connection, so that it never meets a task that is closing an idle one. HAProxy has no
+  rule for this either, but it reuses only connections of the same pool name. The request gets a unique name in `txn.pool`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from common.model import WebRoute
+from worker.proxy import quoting
+from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.version import HAProxyVersion
+
+MAX_RETRIES = 3
+_POOL_NAME_VERSION = HAProxyVersion(3, 0)  # earlier versions use the SNI as the pool name, even without TLS
+# The name starts with a null byte, so that TLS ignores it if it is appended to an SNI.
+_REQUIRE_NEW_CONNECTION = "set-var(txn.pool) uuid,regsub(^,%00),url_dec"
+_MARK_LAST_ATTEMPT = "set-var(txn.last_attempt_at) date(0,ms)"
+_MAX_IDLE_HTTP2_CONNECTIONS = 64  # per task; HTTP/2 has no "Connection: close", so used connections stay in the pool
+
+
+def retry_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
+    """Yield a backend's rules. They must follow every rule that can wait."""
+    yield "  acl is_retryable method GET HEAD OPTIONS"
+    yield "  http-request disable-l7-retry if !is_retryable"
+    yield from _new_connection_rules(route)
+    yield from _no_response_rules(plan, route)
+    yield from _last_retry_rules()
+
+
+def _new_connection_rules(route: WebRoute) -> Iterator[str]:
+    """Yield rules that give an unsafe request its own connection.
+
+    NTLM is exempt because it authenticates the connection, and gRPC because its servers announce a close in advance.
+    """
+    condition = "!is_retryable !{ req.fhdr(authorization) -m beg NTLM 'Negotiate TlRM' }"
+    if route.protocol in ("h2c", "https"):
+        condition += " !{ req.hdr(content-type),field(1,+;) -m str application/grpc }"
+    yield f"  http-request {_REQUIRE_NEW_CONNECTION} if {condition}"
+    yield "  http-request set-header Connection close if { var(txn.pool) -m found } !{ req.hdr(upgrade) -m found }"
+
+
+def _no_response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
+    # The action cannot run after an interim response, so the proxy sends "100 Continue" instead of the task. Later versions do not
+    # need the action on a new connection.
+    expects_continue = "!is_retryable !{ http_first_req } { req.hdr(expect) -m found }"
+    yield "  .if version_before(3.0)"
+    yield f"  http-request wait-for-body time 5m at-least 1 if {expects_continue}"
+    yield "  .endif"
+
+    pages = {int(status): quoting.sanitize_name(id) for status, id in route.errors.items() if id in plan.pages}
+    action = f"lua.no_response {pages.get(502, '-')} {pages.get(504, '-')}"
+    yield f"  http-request {_MARK_LAST_ATTEMPT} if !is_retryable"
+    yield "  tcp-response inspect-delay 24d"
+    # Only the last attempt waits for the status, because HAProxy 2.6 cannot retry after a rule has waited.
+    yield f"  tcp-response content {action} if {{ var(txn.last_attempt_at) -m found }} !{{ status -m found }}"
+
+
+def _last_retry_rules() -> Iterator[str]:
+    """Yield rules that count the attempts, one character each, and treat the last one like an unsafe request."""
+    has_one_retry_left = f"{{ var(txn.attempts) -m len {MAX_RETRIES} }}"
+    yield "  tcp-response content set-var(txn.attempts) str(x),concat(,txn.attempts)"
+    yield f"  tcp-response content {_REQUIRE_NEW_CONNECTION} if {has_one_retry_left}"
+    yield f"  tcp-response content {_MARK_LAST_ATTEMPT} if {has_one_retry_left}"
+
+
+def http_server_options(route: WebRoute, version: HAProxyVersion) -> str:
+    """Return the options that select the protocol and the connection pool of a route's servers."""
+    options = []
+    pool_name = "var(txn.pool)"
+    if route.protocol == "h2c":
+        options.append(f"proto h2 pool-max-conn {_MAX_IDLE_HTTP2_CONNECTIONS}")
+    elif route.protocol == "https":
+        options.append(f"ssl verify none alpn h2,http/1.1 pool-max-conn {_MAX_IDLE_HTTP2_CONNECTIONS}")
+        pool_name = "var(txn.host),concat(,txn.pool)"
+
+    if version < _POOL_NAME_VERSION:
+        options.append(f"sni {pool_name}")
+    elif route.protocol == "https":
+        options.append(f"sni var(txn.host) pool-conn-name {pool_name}")
+    else:
+        options.append(f"pool-conn-name {pool_name}")
+    return " ".join(options)
