@@ -1,7 +1,7 @@
 """Measures requests to a service's route, compared with a manually configured HAProxy in front of the same tasks.
 
 It covers keep-alive connections, a new TLS connection per request, and 100 KB responses. The tasks also run HAProxy, which
-generates the responses.
+generates the responses. GET and POST requests are also compared with the previous release, by rate and by the proxy's CPU time.
 """
 
 from __future__ import annotations
@@ -9,18 +9,23 @@ from __future__ import annotations
 import re
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.client import poll_until
-from bench.daemons import BenchDaemon, run_shoald
+from bench.client import ApiClient, poll_until
+from bench.daemons import run_shoald
 from bench.figure import BenchResult, interleaved_medians
 from tests.harness.daemon import Daemon
+from tests.harness.daemon import daemon as create_daemon
+from tests.harness.images import busybox_archive
+from tests.harness.release import PREVIOUS_RELEASE, install_release
 from worker.proxy.local_ca import make_placeholder_certificate
 
 ROUNDS = 11
 TASKS = 2
+REQUESTS = 2000  # per round of a comparison between releases
 HOST, SHOAL_PORT, BASELINE_PORT = "shop.internal", 443, 8443
 LARGE_BODY_SIZE = 100_000  # bytes
 _DEFAULTS_CONFIG = """defaults
@@ -54,19 +59,63 @@ backend shop
 
 def main() -> Iterator[BenchResult]:
     with run_shoald() as (peer, daemon):
-        directory = daemon.directory / "bench"
-        directory.mkdir()
-        (directory / "large").write_bytes(b"x" * LARGE_BODY_SIZE)
-        (directory / "task.cfg").write_text(_TASK_CONFIG)
-        peer.client.post("/services/create", _service_spec(directory))
-        poll_until(lambda: len(_task_addresses(peer)) == TASKS)
-        with _run_baseline_proxy(daemon, directory, _task_addresses(peer)):
-            for port in (SHOAL_PORT, BASELINE_PORT):
-                poll_until(lambda port=port: _is_serving(daemon, port))  # type: ignore[misc]
+        directory = _deploy_site(peer.client, daemon)
+        with _run_baseline_proxy(daemon, directory, _task_addresses(peer.client)):
+            poll_until(lambda: _is_serving(daemon, BASELINE_PORT))
             yield _compare_rates(daemon, "web_kept_per_s", "-k", "-c8", "-n2000")
             yield _compare_rates(daemon, "web_one_client_per_s", "-k", "-c1", "-n300")
             yield _compare_rates(daemon, "web_new_per_s", "-c8", "-n60")
             yield _compare_rates(daemon, "web_100_kb_per_s", "-k", "-c8", "-n400", path="large")
+
+        with _run_previous_release() as previous:
+            yield from _compare_releases(daemon, previous, "web_get")
+            yield from _compare_releases(daemon, previous, "web_post", "-p", str(directory / "form"))
+
+
+def _deploy_site(client: ApiClient, daemon: Daemon) -> Path:
+    """Start the service, wait until its route responds, and return the directory with its files."""
+    directory = daemon.directory / "bench"
+    directory.mkdir()
+    (directory / "large").write_bytes(b"x" * LARGE_BODY_SIZE)
+    (directory / "form").write_text("order=1")
+    (directory / "task.cfg").write_text(_TASK_CONFIG)
+
+    client.post("/services/create", _service_spec(directory))
+    poll_until(lambda: len(_task_addresses(client)) == TASKS)
+    poll_until(lambda: _is_serving(daemon, SHOAL_PORT))
+    return directory
+
+
+@contextmanager
+def _run_previous_release() -> Iterator[Daemon]:
+    source = install_release(PREVIOUS_RELEASE) / "source"
+    with create_daemon(start=False, new=True) as daemon:
+        daemon.start(env={"PYTHONPATH": str(source)}, through=("env", f"--chdir={source}"))
+        with closing(ApiClient(daemon.socket)) as client:
+            client.load_image(busybox_archive())
+            _deploy_site(client, daemon)
+        yield daemon
+
+
+def _compare_releases(current: Daemon, previous: Daemon, name: str, *options: str) -> Iterator[BenchResult]:
+    options = ("-k", "-c8", f"-n{REQUESTS}", *options)
+    for suffix, unit, measure in (("per_s", "1/s", _request_rate), ("cpu_us", "µs", _cpu_per_request)):
+        measurements = (partial(measure, daemon, SHOAL_PORT, "", *options) for daemon in (current, previous))
+        ours, theirs = interleaved_medians(ROUNDS, *measurements)
+        yield BenchResult(name=f"{name}_{suffix}", value=ours, unit=unit, peer=PREVIOUS_RELEASE, peer_value=theirs)
+
+
+def _cpu_per_request(daemon: Daemon, port: int, path: str, *options: str) -> float:
+    """Return the proxy's CPU time per request, in microseconds."""
+    before = _proxy_cpu_nanoseconds(daemon)
+    _request_rate(daemon, port, path, *options)
+    return (_proxy_cpu_nanoseconds(daemon) - before) / 1000 / REQUESTS
+
+
+def _proxy_cpu_nanoseconds(daemon: Daemon) -> int:
+    pids = (socket.stem for socket in daemon.state.glob("web/[0-9]*.sock"))
+    threads = (file for pid in pids for file in Path("/proc", pid).glob("task/*/schedstat"))
+    return sum(int(file.read_text().split()[0]) for file in threads)
 
 
 def _compare_rates(daemon: Daemon, name: str, *options: str, path: str = "") -> BenchResult:
@@ -106,9 +155,9 @@ def _run_baseline_proxy(daemon: Daemon, directory: Path, addresses: list[str]) -
             proxy.kill()
 
 
-def _task_addresses(peer: BenchDaemon) -> list[str]:
+def _task_addresses(client: ApiClient) -> list[str]:
     """Return the running tasks' addresses on the network through which nodes route to them."""
-    running = [task for task in peer.client.get("/tasks") if task["Status"]["State"] == "running"]
+    running = [task for task in client.get("/tasks") if task["Status"]["State"] == "running"]
     return [task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0] for task in running]
 
 
