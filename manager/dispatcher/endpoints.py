@@ -25,7 +25,7 @@ from manager.state.scale import wakes_on_request
 from manager.state.slots import is_job, is_on_lost_node
 from manager.state.specs import route_ports, target_port_overrides
 from manager.store.base import StoreView
-from manager.store.indices import networks_of_service, qualify_service_name
+from manager.store.indices import networks_of_service, qualify_service_name, slot_key
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
@@ -163,6 +163,7 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
     if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
         is_held = is_ingress and _holds_requests(view, service)
         ready = {id for id, task in started.items() if not is_held or _has_error(task)}
+    preferred = _find_preferred_task([started[id] for id in ready]) if is_ingress else None
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     service_names = {name.lower() for name in (service.spec.name, *_aliases(view, service, network_id))}
     for task in tasks:
@@ -173,8 +174,20 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
                 aliases.append(hostname)
             ports = overrides.get(task.spec_version.index)
             yield replace(
-                backend, ready=task.id in ready, started=task.id in started, aliases=aliases, target_ports=ports
+                backend,
+                ready=task.id in ready,
+                started=task.id in started,
+                aliases=aliases,
+                target_ports=ports,
+                preferred=task is preferred,
             )
+
+
+def _find_preferred_task(ready: list[Task]) -> Task | None:
+    """Return the newest task if a single replica is being replaced, so that its traffic switches once."""
+    if len(ready) < 2 or any(slot_key(task) != slot_key(ready[0]) for task in ready):
+        return None
+    return max(ready, key=lambda task: (task.created_at, task.id))
 
 
 def _holds_requests(view: StoreView, service: Service) -> bool:

@@ -7,7 +7,13 @@ import subprocess
 from pathlib import Path
 
 from worker.proxy.configuration import render_haproxy_files
-from worker.proxy.layout import CHROOT_DIR, HELD_BACKENDS_FILE, INTERNAL_SOCKETS, certificate_path
+from worker.proxy.layout import (
+    CHROOT_DIR,
+    HELD_BACKENDS_FILE,
+    INTERNAL_SOCKETS,
+    PREFERRED_SERVERS_MAP,
+    certificate_path,
+)
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.log_records import LOG_FD_VARIABLE
 from worker.proxy.plan import ProxyConfigPlan, tls_hostnames
@@ -21,6 +27,7 @@ def haproxy_config_errors(plan: ProxyConfigPlan, servers: ServerSlots, directory
         **render_haproxy_files(plan, servers),
         **pems,
         HELD_BACKENDS_FILE: b"",
+        PREFERRED_SERVERS_MAP: b"",
         f"{CHROOT_DIR}/none": b"",
     }.items():
         (directory / name).parent.mkdir(exist_ok=True)

@@ -8,9 +8,10 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from common.model import WebRoute
-from common.protocol.wire import WebSettings
+from common.protocol.wire import ServiceEndpoint, WebSettings
 from tests.harness.wait import eventually
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, proxy_testbed, service
 from worker.proxy.local_ca import make_placeholder_certificate
@@ -169,3 +170,28 @@ async def test_error_has_the_routes_page_and_headers(testbed: ProxyTestbed) -> N
     await route_to_task(testbed, route)
     response = await testbed.get(f"https://{HOST}/close", "--http2", "-dx")
     assert (response.status, response.body, response.headers["x-shop"]) == (502, "Sorry", "yes")
+
+
+def service_with_standby(new_address: str) -> ServiceEndpoint:
+    endpoint = service("shop", WebRoute(host=HOST), tasks=("127.0.1.1", new_address))
+    old, new = endpoint.backends
+    return replace(endpoint, backends=[old, replace(new, preferred=True)])
+
+
+@each_http_version
+async def test_standby_receives_only_retries(testbed: ProxyTestbed, task: FailingTask, version: str) -> None:
+    await testbed.set_services(service("shop", WebRoute(host=HOST)))
+    pid = testbed.proxy.processes.pid
+    await testbed.set_services(service_with_standby(TASK_ADDRESS))
+    assert await send(version, *("/", "/", "/close") * 2) == [200] * 6
+    assert task.paths == ["/", "/", "/close"] * 2
+
+    await testbed.set_services(service_with_standby("127.0.1.8"))  # refuses connections
+    assert await send(version, "/", "/ -dx", "/") == [200] * 3
+
+    await testbed.set_services(service_with_standby(TASK_ADDRESS))
+    await testbed.set_services(service("shop", WebRoute(host=HOST), tasks=("127.0.1.1", TASK_ADDRESS)))
+    task.paths.clear()
+    assert await send(version, *["/"] * 6) == [200] * 6
+    assert 0 < len(task.paths) < 6
+    assert testbed.proxy.processes.pid == pid

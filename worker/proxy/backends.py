@@ -13,7 +13,7 @@ from common.specs.route_checks import MAX_ROUTE_TIMEOUT
 from worker.proxy import access_rules, quoting
 from worker.proxy.cors import cors_header_rules, cors_preflight_rules
 from worker.proxy.frontends import HTTPS_ORIGIN
-from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR
+from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR, PREFERRED_SERVERS_MAP
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.retries import http_server_options, retry_rules
 from worker.proxy.sites import ProxySite, ServiceBackendPool
@@ -190,6 +190,9 @@ def _server_lines(
     plan: ProxyConfigPlan, site: ProxySite, servers: Mapping[tuple[str, str], HAProxyServerSlot]
 ) -> Iterator[str]:
     options = {pool.service_id: _server_options(pool, plan.haproxy_version) for pool in site.pools}
+    # Unlike backup servers, the other servers receive retries without the preferred one being marked down.
+    preferred = f"str({site.name}),map_str({PREFERRED_SERVERS_MAP})"
+    yield f"  use-server %[{preferred}] if {{ {preferred} -m found }}"
     for source in plan.sources[:1]:
         yield f"  source {source}"
     for name in plan.servers.get(site.name, ()):

@@ -12,6 +12,7 @@ INTERNAL_SOCKETS = {"INNER": TLS_SOCKET, "CLEAR": CLEARTEXT_SOCKET, "LOGIN": LOG
 ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
 PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
 HELD_BACKENDS_FILE = "held"  # the backends in which requests wait for a task
+PREFERRED_SERVERS_MAP = "preferred"  # by backend, the server that gets the first attempt of every request
 RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
 CERTIFICATES_DIR, LUA_SCRIPT, USERLISTS_DIR = "certificates", "shoal.lua", "accounts"
 PAGES_DIR, CLIENT_CAS_DIR = "pages", "client-cas"

@@ -32,7 +32,7 @@ from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.servers import ProxyServers
-from worker.proxy.sites import ProxySite, TaskWeights, find_held_sites
+from worker.proxy.sites import ProxySite, TaskWeights, find_held_sites, find_preferred_addresses
 from worker.proxy.spare_backends import HAProxyBackendAllocator
 from worker.proxy.traffic import ProxyTraffic
 from worker.proxy.version import HAProxyVersion
@@ -55,6 +55,7 @@ class DesiredProxyState(msgspec.Struct, frozen=True, kw_only=True):
     sites: tuple[ProxySite, ...] = ()
     tasks: TaskWeights = {}
     held: frozenset[str] = frozenset()  # the sites whose requests wait for a task
+    preferred: dict[str, set[str]] = {}  # by site, the addresses of the task that gets all requests
     inputs: ProxyInputs | None = None
     source_addresses: tuple[str, ...] = ()
 
@@ -209,6 +210,7 @@ class WebProxy:
             sites=sites,
             tasks=tasks,
             held=find_held_sites(sites, endpoints),
+            preferred=find_preferred_addresses(sites, endpoints),
             inputs=inputs,
             source_addresses=mesh.host_addresses,
         )
@@ -229,7 +231,8 @@ class WebProxy:
                 self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
                 opened_generation = self._sockets.generation
                 listen_errors = ", ".join(self._describe_listen_errors())  # now, while the ports have these owners
-                async with self._servers.update(desired.sites, desired.tasks, desired.held, version) as in_sync:
+                update = self._servers.update(desired.sites, desired.tasks, desired.held, desired.preferred, version)
+                async with update as in_sync:
                     await self._sync_routes(desired, version, in_sync)
                 if self._sockets.conflicts or self._sockets.missing_addresses:
                     self._reconcile_delay = PORT_RETRY_INTERVAL

@@ -6,20 +6,21 @@ Draining processes need no updates, because they forward their last requests to 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import cycle
 
 from common.errors import Unavailable
 from worker.network.kernel.sock_diag import abort_unresponsive_connections
 from worker.proxy.backends import haproxy_add_server_commands
-from worker.proxy.layout import HELD_BACKENDS_FILE
+from worker.proxy.layout import HELD_BACKENDS_FILE, PREFERRED_SERVERS_MAP
 from worker.proxy.process import HAPROXY_UID, HAProxyProcesses
 from worker.proxy.sites import ProxySite, TaskWeights
 from worker.proxy.slots import (
     FREE_SLOT,
     ServerSlots,
     assign_server_slots,
+    find_preferred_servers,
     removed_route_slots,
     server_slot_update_commands,
 )
@@ -29,11 +30,12 @@ IDLE_CLOSE_INTERVAL = 0.2  # seconds between attempts to close the connections t
 
 
 class ProxyServers:
-    """Tracks the server `slots`, and the backends that hold requests while they have no server."""
+    """Tracks the server `slots`, the preferred servers, and the backends that hold requests while they have no server."""
 
     def __init__(self, processes: HAProxyProcesses) -> None:
         self._processes = processes
         self._held: frozenset[str] | None = frozenset()  # None if the active process's list is unknown
+        self._preferred: dict[str, str] | None = {}  # likewise
         self._freed: ServerSlots = {}  # the last task of each free slot that may still have connections to it
         self._has_freed = asyncio.Event()
         self._lock = asyncio.Lock()
@@ -42,13 +44,20 @@ class ProxyServers:
     async def adopt(self) -> None:
         """Read the slots of a process that a previous daemon started."""
         self.slots, self._held = await self._processes.runtime_api(self._processes.pid).get_servers(), None
+        self._preferred = None
 
     def clear(self) -> None:
         self.slots, self._held = {}, frozenset()
+        self._preferred = {}
 
     @asynccontextmanager
     async def update(
-        self, sites: Sequence[ProxySite], tasks: TaskWeights, held: frozenset[str], version: HAProxyVersion
+        self,
+        sites: Sequence[ProxySite],
+        tasks: TaskWeights,
+        held: frozenset[str],
+        preferred_addresses: Mapping[str, set[str]],
+        version: HAProxyVersion,
     ) -> AsyncIterator[bool]:
         """Apply the tasks, and yield whether the active process accepted them. The caller then applies the routes.
 
@@ -60,11 +69,14 @@ class ProxyServers:
             remaining = {key: server for key, server in before.items() if key not in removed}
             self._processes.write_files({HELD_BACKENDS_FILE: "".join(f"{name}\n" for name in sorted(held)).encode()})
             held_before, self._held = self._held, held
+            add_preferred, remove_preferred = self._record_preferred(preferred_addresses)
             accepted = await self._send(
                 (
                     *_add_held_commands(held_before, held),  # first, so that no request finds the backend empty
                     *haproxy_add_server_commands(sites, before, self.slots, version),
+                    *add_preferred,
                     *server_slot_update_commands(remaining, self.slots),
+                    *remove_preferred,
                     *(f"del acl {HELD_BACKENDS_FILE} {name}" for name in (held_before or held) - held),
                 )
             )
@@ -75,6 +87,21 @@ class ProxyServers:
             yield accepted
         finally:
             await self._send([*server_slot_update_commands(removed, {})])
+
+    def _record_preferred(self, addresses: Mapping[str, set[str]]) -> tuple[list[str], list[str]]:
+        """Save the preferred servers. Return the commands to send before a new task is enabled, and after an old one is disabled."""
+        before = self._preferred or {}
+        after = find_preferred_servers(self.slots, addresses)
+        additions = [f"clear map {PREFERRED_SERVERS_MAP}"] if self._preferred is None else []
+        for site, name in after.items() - before.items():
+            verb = "set" if site in before else "add"
+            additions.append(f"{verb} map {PREFERRED_SERVERS_MAP} {site} {name}")
+        removals = [f"del map {PREFERRED_SERVERS_MAP} {site}" for site in before if site not in after]
+
+        lines = "".join(f"{site} {name}\n" for site, name in after.items())
+        self._processes.write_files({PREFERRED_SERVERS_MAP: lines.encode()})
+        self._preferred = after
+        return additions, removals
 
     async def send_tasks(self, tasks: TaskWeights) -> None:
         """Send the tasks to the active process without recording them, for use while an `update` is delayed."""

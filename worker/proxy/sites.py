@@ -65,6 +65,18 @@ def find_held_sites(sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpo
     return frozenset(site.name for site in sites if any(pool.service_id in services for pool in site.pools))
 
 
+def find_preferred_addresses(sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpoint]) -> dict[str, set[str]]:
+    """Return the addresses of each site's preferred task. Services that share a site keep their weights instead."""
+    addresses = {
+        endpoint.service_id: {backend.address, backend.address6}
+        for endpoint in endpoints
+        for backend in endpoint.backends
+        if backend.preferred
+    }
+    services = {site.name: site.pools[0].service_id for site in sites if len(site.pools) == 1}
+    return {site: addresses[service] for site, service in services.items() if service in addresses}
+
+
 def compute_task_weights(
     sites: Iterable[ProxySite],
     endpoints: Iterable[ServiceEndpoint],

@@ -87,6 +87,15 @@ def server_slot_update_commands(
             yield f"set server {site}/{name} state maint"
 
 
+def find_preferred_servers(slots: ServerSlots, addresses: Mapping[str, set[str]]) -> dict[str, str]:
+    """Return, by site, the name of the server that has one of the site's preferred addresses."""
+    return {
+        site: name
+        for (site, name), server in slots.items()
+        if site in addresses and server.target and server.split_target()[0] in addresses[site]
+    }
+
+
 def removed_route_slots(before: Mapping[tuple[str, str], HAProxyServerSlot], after: ServerSlots) -> ServerSlots:
     remaining = {site for site, _ in after}
     return {key: server for key, server in before.items() if key[0] not in remaining}
