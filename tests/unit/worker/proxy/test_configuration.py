@@ -133,6 +133,6 @@ _KNOWN_KEYWORDS = {
     *("expose-experimental-directives", "stats", "chroot", "log", "log-format", "uid", "gid", "maxconn", "tune.bufsize", "lua-load"),
     *("ssl-default-bind-options", "ssl-default-bind-ciphers", "acl", "http-request", "http-response", "http-after-response"),
     *("http-error", "use_backend", "default_backend", "stick-table", "server", "cookie", "dynamic-cookie-key"),
-    *("tcp-request", "http-reuse", "no", "use-server", "tune.http.maxhdr", ".if", ".endif"),
+    *("tcp-request", "tcp-response", "http-reuse", "no", "use-server", "tune.http.maxhdr", ".if", ".endif"),
     *("srvtcpka-idle", "srvtcpka-intvl", "srvtcpka-cnt"),
 }  # fmt: skip
