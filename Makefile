@@ -163,7 +163,7 @@ test-haproxy:
 	@packaging/setup vms
 	$(PY) -m tests.release.distributions.haproxy .venv/haproxy
 	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
-	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _settings _transparency) tests/integration/test_web.py
+	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _retries _settings _transparency) tests/integration/test_web.py
 
 # Runs random user commands on fresh seeds, in virtual time and in the lab.
 test-sequences: setup
