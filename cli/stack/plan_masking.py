@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from typing import Literal
 
 import click
@@ -14,7 +16,9 @@ MASK = "***"
 _SIDES: tuple[Literal["Old", "New"], ...] = ("Old", "New")
 _VARIABLE_FIELD = re.compile(r"environment\..+|.+\.Env")  # of the container, or of a hook
 _COMMAND_FIELD = re.compile(r"command|entrypoint|healthcheck\.Test|.+\.Command")
-_PUBLIC_FIELD = re.compile(r"image|ports|networks|secrets|configs|volumes|environment")  # these hold only names
+_PUBLIC_FIELD = re.compile(r"(keep )?image|ports|networks|secrets|configs|volumes|environment")  # only names
+_QUOTING = re.compile(r"""[\s"'\\]""")  # splitting a command removes these characters
+_SHELL_OPERATOR = re.compile(r"[;&|<>]")  # and ends the command at one of these
 MIN_SECRET_LENGTH = 6  # shorter values, such as "1" or "true", occur in commands by chance
 
 show_values_option = click.option(
@@ -49,7 +53,7 @@ def _mask_step(step: Step, secrets: Collection[str], hidden: Collection[str]) ->
 
 def _mask_field(field: FieldChange, secrets: Collection[str], hidden: Collection[str]) -> FieldChange:
     is_public = _PUBLIC_FIELD.fullmatch(field["Name"])
-    is_hidden = not is_public and any(value in field.get(side, "") for side in _SIDES for value in hidden)
+    is_hidden = not is_public and any(_reveals_value(field.get(side, ""), hidden) for side in _SIDES)
     masked = field.copy()
     for side in _SIDES:
         if not field.get(side):
@@ -59,4 +63,21 @@ def _mask_field(field: FieldChange, secrets: Collection[str], hidden: Collection
         elif _COMMAND_FIELD.fullmatch(field["Name"]):
             for secret in secrets:
                 masked[side] = masked[side].replace(secret, MASK)
+            if _reveals_value(masked[side], secrets):
+                masked[side] = MASK
     return masked
+
+
+def _reveals_value(text: str, values: Collection[str]) -> bool:
+    """Return whether a field contains one of the values, also after it was split into arguments and encoded as a JSON list."""
+    joined = ""
+    with suppress(ValueError):
+        if text.startswith("["):
+            joined = _QUOTING.sub("", "".join(map(str, json.loads(text))))
+
+    for value in values:
+        unquoted = _QUOTING.sub("", value)
+        start = _SHELL_OPERATOR.split(unquoted)[0]
+        if value in text or (unquoted and unquoted in joined) or (start and joined.endswith(start)):
+            return True
+    return False

@@ -39,10 +39,10 @@ def split_command(command: str, where: str, *, compose_mode: bool) -> list[str]:
     words, word, position = list[str](), None, 0
     while position < len(command):
         token = _TOKENS[compose_mode].match(command, position)
-        if token is None:
+        if token is None:  # the rest of the command can contain a password
             raise ComposeError(
                 where,
-                f"unterminated quote or unquoted special character at {command[position:]!r}: write the command as a list",
+                f"unterminated quote or unquoted special character at position {position + 1}: write the command as a list",
             )
         position = token.end()
         if token.lastgroup in ("space", "end", None):

@@ -7,6 +7,9 @@ from pathlib import Path
 import pytest
 
 from cli.main import run_command_line
+from cli.stack.plan_masking import mask_plan_values
+from common.compose.errors import ComposeError
+from common.composefile.commands import split_command
 from tests.unit.cli.fake import fake_daemon, json_response
 
 STACK_PATH = "/shoal/v1/cluster/stacks/shop"
@@ -55,3 +58,23 @@ def test_masked_plan_still_shows_what_is_added_and_what_changes(capsys: pytest.C
         {"Name": "environment.WORKERS", "New": "***"},
         {"Name": "command", "Old": '["serve","***"]', "New": '["serve","***","-w","4"]'},
     ]
+
+
+@pytest.mark.parametrize("password", ['s3cret"x"', "s3cret\\x", "s3cret x", "s3cret\nx", "s3cret;x"])
+@pytest.mark.parametrize("quote", ["", "'"])
+def test_password_is_masked_after_a_command_is_split(password: str, quote: str) -> None:
+    arguments = split_command(f"serve --key={quote}{password}{quote} -v", "", compose_mode=True)
+    command = {"Name": "command", "New": json.dumps(arguments)}
+    variable = {"Name": "environment.KEY", "New": password}
+    assert "s3cret" not in str(mask_plan_values({"Steps": [{"Fields": [command]}]}, [password]))
+    assert "s3cret" not in str(mask_plan_values({"Steps": [{"Fields": [command, variable]}]}))
+
+
+def test_invalid_command_is_not_quoted_in_the_error() -> None:
+    with pytest.raises(ComposeError, match="at position 8: write"):
+        split_command("serve x's3cret", "", compose_mode=True)
+
+
+def test_stored_tag_does_not_mask_the_image_of_an_import() -> None:
+    plan = {"Steps": [{"Fields": [{"Name": "keep image", "New": "app:latest"}]}]}
+    assert mask_plan_values(plan, ["latest"]) == plan
