@@ -17,6 +17,7 @@ from cli.credentials import stack_auth_headers
 from cli.stack.backup_notes import find_backup_notes
 from cli.stack.client_mounts import find_bind_mount_notes
 from cli.stack.differences import CheckoutDifference, confirm_differences
+from cli.stack.guard.sources import with_sources
 from cli.stack.local_secrets import describe_replaced_secrets, list_secret_files, mark_untracked_secrets
 from cli.stack.node import DeployTargetNode
 from cli.stack.origin import describe_origin
@@ -74,6 +75,7 @@ def build_deployment(
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
     legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
     prepared = {**sections, "services": prepare_services(sections["services"])}
+    templates = mark_untracked_secrets(project, build_variable_templates(project.compose))
     origin = {
         "Directory": project.files.directory,
         "ProjectID": find_project_id(project),
@@ -82,7 +84,7 @@ def build_deployment(
         "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),
-        "Templates": mark_untracked_secrets(project, build_variable_templates(project.compose)),
+        "Templates": with_sources(project, sections, templates),
     }
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)

@@ -20,11 +20,12 @@ from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.first_deploy_variables import find_defaulted_variables
-from cli.stack.incomplete_checkout import find_setting_differences
+from cli.stack.guard.check import find_setting_differences
 from cli.stack.node import DeployTargetNode
 from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
 from cli.stack.request import deploying_user
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
+from common.fs.local_git import describe_unreadable_repository
 
 
 def load_and_announce_project(
@@ -40,8 +41,19 @@ def load_and_announce_project(
         announce_target(session, project.name, project.files)
     finally:
         sys.stderr.write(warnings.getvalue())
+    _warn_about_unreadable_repository(project)
     warn_about_env_files(project)
     return project
+
+
+def _warn_about_unreadable_repository(project: ComposeProject) -> None:
+    if project.compose.variables.layers.git:
+        return
+    if cause := describe_unreadable_repository(project.compose.directory):
+        effects = (
+            "SHOAL_COMMIT is not set, other clones count as other projects, and uncommitted edits are not protected"
+        )
+        echo(f"WARNING: Git cannot read this checkout, so {effects}: {escape_control_chars(cause)}", err=True)
 
 
 def announce_target(session: CliSession, stack: str, files: ProjectFiles | None) -> None:
@@ -54,7 +66,7 @@ def confirm_project_origin(node: DeployTargetNode, project: ComposeProject) -> N
     """Act like `confirm_origin` before a deploy, but raise CliError in a script if the checkout would strip the stack."""
     deployed = node.fetch_stack_summary(project.name)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        differences = find_setting_differences(node.client, project, deployed.get("Origin"))
+        differences = find_setting_differences(node.client, project, deployed)
 
     prompt = not project.is_confirmed
     is_clone = _is_other_clone(project, deployed)

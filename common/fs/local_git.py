@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -31,8 +32,16 @@ def run_git(directory: Path, *arguments: str) -> bytes:
     except (OSError, subprocess.TimeoutExpired) as error:
         raise GitError(f"cannot run git: {error}") from None
     if result.returncode:
-        raise GitError(result.stderr.decode(errors="replace").partition("\n")[0])
+        raise GitError(_explain_failure(directory, result.stderr.decode(errors="replace")))
     return result.stdout
+
+
+def _explain_failure(directory: Path, output: str) -> str:
+    message, _, advice = output.partition("\n")
+    if "safe.directory" not in advice:  # the rest of the text is translated
+        return message
+    root = shlex.quote(str(find_work_tree(directory.resolve()) or directory))
+    return f"{message}: if you trust its owner, run `git config --global --add safe.directory {root}`"
 
 
 def read_git_text(directory: Path, *arguments: str) -> str:
@@ -46,6 +55,17 @@ def query_git(directory: Path, *arguments: str) -> str:
         return read_git_text(directory, *arguments)
     except GitError:
         return ""
+
+
+def describe_unreadable_repository(directory: str) -> str:
+    """Return why Git cannot read the repository that contains the directory, or "" if it can or there is none. Blocking."""
+    path = Path(directory).resolve()
+    try:
+        if find_work_tree(path):
+            run_git(path, "rev-parse", "--git-dir")
+    except GitError as error:
+        return str(error)
+    return ""
 
 
 def read_head_commit(directory: str) -> str:

@@ -44,7 +44,7 @@ def test_path_cannot_remove_the_settings_of_another_file(laptop: Checkout) -> No
     laptop.write(files)
     laptop.shoal("up --wait -f compose.yaml -f production.yaml")
     follow(laptop, files, "--path compose.yaml", code=1)
-    assert "remove the route" in laptop.cluster.get(STACK_PATH)["Trouble"]
+    assert "services.web.x-shoal.web" in laptop.cluster.get(STACK_PATH)["Trouble"]
 
     laptop.shoal("env set COMPOSE_FILE=compose.yaml:production.yaml")
     follow(laptop, files, "--path compose.yaml")

@@ -12,8 +12,10 @@ BOTH_FILES = "-f compose.yaml -f production.yaml"
 ROUTE = "services: {api: {x-shoal: {web: 'shop.example.com:80'}}}"
 
 
-@pytest.fixture(autouse=True, params=["current", "0.2.0"])
+@pytest.fixture(autouse=True, params=["current", "0.4.0", "0.2.0"])
 def origin_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param != "current":
+        monkeypatch.setattr("cli.stack.request.with_sources", lambda _project, _sections, templates: templates)
     if request.param == "0.2.0":
         monkeypatch.setattr("cli.stack.request.describe_origin", lambda project: project.files.as_origin())
 
@@ -27,11 +29,12 @@ def deploy_and_clone(laptop: Checkout, clone: Checkout, tracked: dict[str, str],
 @pytest.mark.parametrize(
     ("production", "loss"),
     [
-        (ROUTE, "the route shop.example.com"),
-        ("services: {api: {deploy: {labels: ['shoal.web=a.example.com:80']}}}", "the route a.example.com"),
-        ("services: {api: {deploy: {replicas: 3}}}", "replicas of service api"),
-        ("volumes: {data: {x-shoal: {copies: 2}}}", "replicas of volume data"),
-        ("x-shoal: {paths: {./media: {backup: {to: s3, every: 6h}}}}", "the backup schedule of volume path.media"),
+        (ROUTE, "services.api.x-shoal.web"),
+        ("services: {api: {user: www}}", "services.api.user"),
+        ("services: {api: {deploy: {labels: ['shoal.web=a.example.com:80']}}}", "services.api.deploy.labels.shoal.web"),
+        ("services: {api: {deploy: {replicas: 3}}}", "services.api.deploy.replicas"),
+        ("volumes: {data: {x-shoal: {copies: 2}}}", "volumes.data.x-shoal.copies"),
+        ("x-shoal: {paths: {./media: {backup: {to: s3, every: 6h}}}}", "x-shoal.paths../media.backup.to"),
     ],
 )
 def test_bare_up_stops_before_it_removes_production_settings(
@@ -41,7 +44,7 @@ def test_bare_up_stops_before_it_removes_production_settings(
     deploy_and_clone(laptop, clone, tracked, {".env": "COMPOSE_FILE=compose.yaml:production.yaml"})
     for command in ("up -d", "up -d web", "compose create"):
         output = clone.shoal(command, 1)
-        assert f"remove {loss}" in output
+        assert f"  {loss}\n" in output
         assert BOTH_FILES in output
     assert loss in clone.shoal("plan", 2)
 
@@ -58,9 +61,9 @@ def test_explicit_command_removes_production_settings(laptop: Checkout, flags: s
     assert laptop.revision() == 2
 
 
-def test_other_files_that_keep_all_protections_are_deployed(laptop: Checkout) -> None:
+def test_other_files_that_change_no_setting_are_deployed(laptop: Checkout) -> None:
     protected = BASE + "\nx-shoal: {paths: {./media: {copies: 1}}}"
-    laptop.write({"compose.yaml": protected, "production.yaml": "services: {api: {user: www}}"})
+    laptop.write({"compose.yaml": protected, "production.yaml": "services: {api: {image: app}}"})
     laptop.shoal(f"up --no-start {BOTH_FILES}")
     laptop.shoal("up --no-start")
 
@@ -71,7 +74,7 @@ def test_override_file_is_added_only_to_a_development_stack(laptop: Checkout) ->
     laptop.write({"compose.override.yaml": "services: {api: {environment: [DEBUG=1]}}"})
     laptop.shoal("up --no-start")
     laptop.shoal(f"up --no-start {BOTH_FILES}")
-    assert "add the development settings of compose.override.yaml" in laptop.shoal("up -d", 1)
+    assert "compose.override.yaml, which would change:\n  services.api.environment.DEBUG" in laptop.shoal("up -d", 1)
 
 
 @pytest.mark.parametrize(

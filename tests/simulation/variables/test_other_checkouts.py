@@ -1,0 +1,228 @@
+"""Tests that a clone cannot undo another checkout's uncommitted settings, and that ordinary scripts are not stopped."""
+
+import shutil
+
+import pytest
+
+from tests.harness.git_repository import GitRepository
+from tests.simulation.variables.checkout import STACK_PATH, Checkout
+
+UP = "up --no-start"
+OVERRIDE = "compose.override.yaml"
+
+
+def compose(web: str = "", rest: str = "") -> dict[str, str]:
+    services = f"services:\n  web: {{image: app, {web}}}\n  api: {{image: app, environment: [MODE]}}"
+    return {"compose.yaml": f"name: shop\n{services}\n{rest}"}
+
+
+# The committed files, and the one in which users replace "sample".
+LAYOUTS = {
+    "env_file": (compose("env_file: .env") | {".env": "KEY=sample"}, ".env"),
+    "reference": (compose("command: $URL") | {".env": "KEY=sample\nURL=db:${KEY}"}, ".env"),
+    "compose": (compose("environment: [KEY=sample]"), "compose.yaml"),
+    "extends": (compose("extends: {file: b.yaml, service: b}") | {"b.yaml": "services: {b: {user: sample}}"}, "b.yaml"),
+    "secret": (compose("secrets: [key]", "secrets: {key: {file: key}}") | {"key": "sample"}, "key"),
+}
+each_layout = pytest.mark.parametrize("layout", LAYOUTS)
+
+
+class Team:
+    """Holds the laptop's repository, and clones it."""
+
+    def __init__(self, laptop: Checkout) -> None:
+        self.laptop = laptop
+        self.repository = GitRepository(laptop.directory / "repository")
+        laptop.directory = self.repository.directory
+
+    def clone(self, name: str = "clone") -> Checkout:
+        """Replace any earlier clone of that name with a new one, as a CI job does."""
+        directory = self.laptop.directory.with_name(name)
+        shutil.rmtree(directory, ignore_errors=True)
+        clone = Checkout(self.laptop.cluster, directory)
+        self.repository.git("clone", "-q", ".", str(directory))
+        return clone
+
+    def deploy_edit(self, layout: str, command: str = UP) -> None:
+        self.repository.commit(LAYOUTS[layout][0])
+        edit(self.laptop, layout, "hunter2")
+        self.laptop.shoal(command)
+
+
+def edit(checkout: Checkout, layout: str, value: str) -> None:
+    files, name = LAYOUTS[layout]
+    (checkout.directory / name).write_text(files[name].replace("sample", value))
+
+
+@pytest.fixture
+def team(laptop: Checkout) -> Team:
+    return Team(laptop)
+
+
+@each_layout
+def test_only_the_editing_checkout_can_revert_an_edit(team: Team, layout: str) -> None:
+    team.deploy_edit(layout)
+    output = team.clone().shoal(f"{UP} -f compose.yaml", 1)
+    assert f"uncommitted edit of {LAYOUTS[layout][1]}" in output
+    assert "hunter2" not in output + str(team.laptop.cluster.get(f"{STACK_PATH}/variables/values?files=1"))
+
+    edit(team.laptop, layout, "sample")
+    team.laptop.shoal(UP)
+    assert team.laptop.revision() == 2
+
+
+@each_layout
+def test_commit_replaces_an_edit_only_after_the_edit_was_committed(team: Team, layout: str) -> None:
+    team.deploy_edit(layout)
+    edit(team.laptop, layout, "another-sample")
+    team.repository.commit({})
+    team.clone().shoal(UP, 1)
+
+    for value in ("hunter2", "sample"):
+        edit(team.laptop, layout, value)
+        team.repository.commit({})
+    team.clone().shoal(UP)
+    assert team.laptop.revision() == 2
+
+
+@each_layout
+def test_script_can_edit_every_fresh_clone(team: Team, layout: str) -> None:
+    team.repository.commit(LAYOUTS[layout][0])
+    for value in ("first", "second"):
+        job = team.clone()
+        edit(job, layout, value)
+        job.shoal(UP)
+    team.clone().shoal(UP, 1)
+
+    team.repository.commit({"compose.yaml": "name: shop\nservices: {api: {image: app}}"})
+    team.clone().shoal(UP)
+    assert team.laptop.revision() == 3
+
+
+def test_script_can_generate_files_with_other_contents(team: Team) -> None:
+    team.repository.commit(compose("env_file: .env"))
+    for variables, setting in (("A=1\nMODE=1", "user: a"), ("A=2", "hostname: a")):
+        job = team.clone()
+        job.write({".env": variables, OVERRIDE: f"services: {{web: {{{setting}}}}}"})
+        output = job.shoal(UP)
+    assert "services.web.user" in output
+    assert job.environment() == {"A": "2"}
+
+
+def test_edit_is_protected_after_other_operations(team: Team) -> None:
+    team.deploy_edit("compose", "up --wait")
+    clone = team.clone()
+    for commands in (["up --wait --scale api=2 api"], ["env set MODE=1 --apply"], ["up --wait --yes", "rollback"]):
+        for command in commands:
+            clone.shoal(command)
+        assert "  services.web.environment.KEY\n" in clone.shoal(UP, 1)
+
+
+def test_edit_is_protected_after_a_deploy_without_files(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    team.deploy_edit("compose")
+    with monkeypatch.context() as dashboard:
+        dashboard.setattr("cli.stack.request.with_sources", lambda _project, _sections, templates: templates)
+        dashboard.setattr("cli.stack.request.describe_origin", lambda _: None)
+        team.laptop.shoal(f"{UP} --scale web=2")
+    assert "  services.web.environment.KEY\n" in team.clone().shoal(UP, 1)
+
+
+def test_clone_cannot_restore_what_an_edit_removed(team: Team) -> None:
+    team.repository.commit(compose("ports: ['81:80'], env_file: .env") | {".env": "DEBUG=1"})
+    team.laptop.write({"compose.yaml": "services: {web: {image: app, env_file: .env}}", ".env": ""})
+    team.laptop.shoal(UP)
+    output = team.clone().shoal(UP, 1)
+    assert "  services.api\n  services.web.ports\n" in output
+    assert "  services.web.environment.DEBUG\n" in output
+
+
+def test_commit_can_rename_and_delete_files_but_not_add_an_override(team: Team) -> None:
+    team.repository.commit(compose() | {OVERRIDE: "services: {web: {user: a}}"})
+    team.clone("first").shoal(UP)
+    team.repository.git("mv", "compose.yaml", "compose.yml")
+    team.repository.git("mv", OVERRIDE, "compose.override.yml")
+    team.repository.commit({"compose.override.yml": "services: {web: {user: b}}"})
+    team.clone("second").shoal(UP)
+    team.repository.git("rm", "compose.override.yml")
+    team.repository.commit({})
+    team.laptop.shoal(UP)
+
+    team.repository.commit({OVERRIDE: "services: {web: {user: developer}}"})
+    assert "  services.web.user\n" in team.laptop.shoal(UP, 1)
+
+
+def test_default_env_file_cannot_replace_a_forgotten_one(team: Team) -> None:
+    team.repository.commit(compose() | {".env": "MODE=debug", "production.env": "MODE=safe"})
+    team.laptop.shoal(f"{UP} --env-file production.env")
+    assert "Pass `--env-file production.env`" in team.laptop.shoal(UP, 1)
+    team.laptop.shoal(f"{UP} --env-file .env")
+
+
+def test_unset_variable_is_removed_from_a_clone(team: Team) -> None:
+    team.repository.commit(compose())
+    team.laptop.write({".env": "MODE=1\nOTHER=1"})
+    for command in ("env import .env", UP, "env unset MODE"):
+        team.laptop.shoal(command)
+    team.clone().shoal(UP)
+    assert team.laptop.environment("api") == {}
+
+
+def test_followed_repository_replaces_only_edits_made_while_following(team: Team) -> None:
+    laptop = team.laptop
+    team.deploy_edit("compose", "up --wait")
+    url = laptop.cluster.push("shop", LAYOUTS["compose"][0])
+    laptop.shoal(f"stack follow -p shop {url}")
+    assert "uncommitted edit" in laptop.shoal("stack sync shop", 1)
+
+    team.clone().shoal("up --wait --yes")
+    for command in ("stack sync --force shop", "up --wait", "stack sync --force shop"):
+        laptop.shoal(command)
+    assert laptop.environment() == {"KEY": "sample"}
+
+
+def test_repository_of_another_owner_is_reported(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    team.repository.commit(compose())
+    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", "/dev/null")
+    monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
+    assert f"--add safe.directory {team.laptop.directory}`" in team.laptop.shoal(UP)
+
+
+def test_committed_env_file_option_cannot_replace_a_stored_secret(team: Team) -> None:
+    """This is Budibase's layout."""
+    up = f"{UP} --env-file hosting.properties"
+    team.repository.commit(compose() | {"hosting.properties": "MODE=sample"})
+    team.laptop.write({"hosting.properties": "MODE=hunter2"})
+    team.laptop.shoal(up)
+    team.laptop.shoal("env import hosting.properties")
+    clone = team.clone()
+    assert "replace the stored values of these variables: MODE" in clone.shoal(up, 1)
+    clone.shoal(UP)
+    assert clone.revision() == 1
+
+    clone.shoal(up, 1)
+    clone.shoal(f"{up} --yes")
+    team.repository.commit({"hosting.properties": "MODE=next"})
+    team.clone().shoal(up)
+
+
+def test_clone_cannot_drop_an_ignored_override_file(team: Team) -> None:
+    """This is Weblate's layout."""
+    team.repository.commit(compose() | {".gitignore": OVERRIDE})
+    team.laptop.write({OVERRIDE: "services: {web: {ports: ['8080:80']}}"})
+    team.laptop.shoal(UP)
+    clone = team.clone()
+    clone.shoal(f"{UP} -f compose.yaml api")
+    assert f"Without {OVERRIDE}, these settings would change:\n  services.web.ports\n" in clone.shoal(UP, 1)
+    clone.shoal(f"{UP} -f compose.yaml")
+
+
+def test_clone_without_the_project_name_stops_at_the_stacks_port(team: Team) -> None:
+    """This is OpenCTI's layout."""
+    team.repository.commit({"compose.yaml": "services: {web: {image: app, user: $KEY, ports: ['8080:80']}}"})
+    team.laptop.write({".env": "COMPOSE_PROJECT_NAME=shop\nKEY=hunter2"})
+    team.laptop.shoal("up --wait")
+    team.laptop.shoal("env import .env")
+    clone = team.clone()
+    assert "shop_web" in clone.shoal("up -d", 15)
+    clone.shoal("plan -p shop")
