@@ -84,7 +84,7 @@ def _add_env_files(template: dict[str, Any], service: str, compose: MergedCompos
         {
             "Name": file.name,
             "Imported": file.is_imported,
-            "Local": values if file.is_read else None,
+            "Local": values if file.is_read or values else None,
             "Stored": file.stored,
         }
         for file, values in files

@@ -14,6 +14,7 @@ from common.compose.errors import ComposeError
 from common.compose.values import as_key_value_map, as_labels, as_str
 from common.compose.variables import (
     DOTENV,
+    LOCAL_ONLY_VARIABLES,
     plain_key,
     project_variables,
     supply_env_file,
@@ -82,7 +83,10 @@ def with_stored_values(template: VariableTemplate, stored: Mapping[str, str]) ->
 def _with_stored_file(file: EnvFileTemplate, stored: Mapping[str, str], inherited: Collection[str]) -> EnvFileTemplate:
     is_imported = bool(variables_of_file(stored, file.name))
     supplied = supply_env_file(stored, file.name, inherited if file.local is None else ())
-    return replace(file, local=None if is_imported else file.local, stored=supplied, imported=is_imported)
+    local = file.local
+    if is_imported:
+        local = {name: value for name, value in (local or {}).items() if name in LOCAL_ONLY_VARIABLES} or None
+    return replace(file, local=local, stored=supplied, imported=is_imported)
 
 
 class TemplateChange:

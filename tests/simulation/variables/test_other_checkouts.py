@@ -175,7 +175,8 @@ def test_followed_repository_replaces_only_edits_made_while_following(team: Team
     assert "uncommitted edit" in laptop.shoal("stack sync shop", 1)
 
     team.clone().shoal("up --wait --yes")
-    for command in ("stack sync --force shop", "up --wait", "stack sync --force shop"):
+    laptop.cluster.push("shop", compose("environment: [KEY=sample], user: www"))
+    for command in ("stack sync shop", "up --wait", "stack sync --force shop"):
         laptop.shoal(command)
     assert laptop.environment() == {"KEY": "sample"}
 
@@ -226,3 +227,18 @@ def test_clone_without_the_project_name_stops_at_the_stacks_port(team: Team) -> 
     clone = team.clone()
     assert "shop_web" in clone.shoal("up -d", 15)
     clone.shoal("plan -p shop")
+
+
+def test_service_keeps_the_project_name_that_an_import_skips(team: Team) -> None:
+    """This is InvenTree's layout. Invoice Ninja's also edits a tracked `.env`."""
+    team.repository.commit(compose("env_file: .env") | {".env": "COMPOSE_PROJECT_NAME=shop\nKEY=sample"})
+    team.laptop.write({".env": "COMPOSE_PROJECT_NAME=shop\nKEY=hunter2"})
+    team.laptop.shoal("up --wait")
+    team.laptop.shoal("env import .env")
+    clone = team.clone()
+    clone.shoal("up --wait")
+    assert clone.revision() == 1
+
+    clone.shoal("env set KEY=hunter3 --apply")
+    clone.shoal("plan")
+    assert clone.environment() == {"COMPOSE_PROJECT_NAME": "shop", "KEY": "hunter3"}
