@@ -55,6 +55,27 @@ class CheckoutSteps:
         user.do_edit("release", "next")  # otherwise, a rollback would undo the import, with the same result
         user.do_up()
 
+    def do_uncommitted(self, field: str) -> None:
+        """Deploy an uncommitted edit. A fresh clone must stop until the edit is committed."""
+        user = self._user
+        user.do_heal()
+        _commit_project(user.directory, [])
+        user.do_edit(field, "next")
+        user.do_up()
+        before = self._specs()
+
+        result = self._deploy_elsewhere("colleague", has_env_files=False)
+        is_refused = result.code and "uncommitted edit" in result.output
+        require(is_refused and before == self._specs(), "clone-keeps-uncommitted-edit", result.output)
+
+        _git(user.directory, "commit", "-am", "Edit")
+        result = self._deploy_elsewhere("colleague", has_env_files=False)
+        require(user.is_acceptable(result) and before == self._specs(), "committed-edit-deploys", result.output)
+
+        shutil.rmtree(user.directory / ".git")
+        (user.directory / ".gitignore").unlink()
+        user.do_up()
+
     def _deploy_env_files(self, value: str, *, is_imported: bool) -> None:
         user = self._user
         _write_env_files(user.directory, value)

@@ -66,6 +66,7 @@ ACTIONS = {
     "run": 0.5,
     "down-volumes": 0.4,
     "checkouts": 0.5,
+    "uncommitted": 0.4,
     "join-volumes": 0.5,
     "shutdown": 1.5,
     "partition": 1,
@@ -82,6 +83,7 @@ NEWER_ACTIONS = (
     "maintenance",
     "emergency",
     "checkouts",
+    "uncommitted",
     "shutdown",
     "import",
 )  # 0.3.0 lacks their features
@@ -179,6 +181,7 @@ class _Generator:
             ],
             "import": ["down-volumes", *self._import(), self._up()],
             "join-volumes": ["edit storage none", "edit uploads shared", "heal", "edit storage database", "planned-up"],
+            "uncommitted": [f"uncommitted {self._choose('env', 'secret', 'config')}"],
             "checkouts": [self._checkouts()],
             "drain": [f"drain {node}"],
             "move": [self._maybe_interrupt(f"move {node}")],

@@ -56,6 +56,7 @@ SEQUENCES = {
     "planned volume move": "edit uploads shared; up; edit storage database; planned-up",
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
     "down with a finished job": "edit job yes; up; down",
+    "uncommitted edits": "uncommitted env; uncommitted secret; rollback; heal",
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "start while a dependency restarts": "up; stop migrate; crash db; start migrate",
