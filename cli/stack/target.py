@@ -14,7 +14,6 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles, ProjectLoader
-from cli.compose.server_env import ServerEnvFiles
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
@@ -24,6 +23,7 @@ from cli.stack.guard.check import find_setting_differences
 from cli.stack.node import DeployTargetNode
 from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
 from cli.stack.request import deploying_user
+from cli.stack.server_env import ServerEnvFiles
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 from common.fs.local_git import describe_unreadable_repository
 

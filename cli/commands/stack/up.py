@@ -16,7 +16,6 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, CliError, SilentExit
 from cli.compose.find import ComposeProject, ProjectLoader, find_service_key
-from cli.compose.server_env import ServerEnvFiles
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
@@ -48,6 +47,7 @@ from cli.stack.plan import Plan, format_deploy_plan, format_variable_sources, pr
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.prefetch import prefetch_deploy_state
 from cli.stack.prepare import build_images_and_deployment
+from cli.stack.server_env import ServerEnvFiles
 from cli.stack.source import read_checkout_source
 from cli.stack.status import warn_about_unreachable_services, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
