@@ -7,12 +7,12 @@ from functools import cached_property
 from typing import Any
 
 from cli.api.client import DaemonClient
+from cli.api.urls import CLUSTER_PATH, object_path
 from cli.compose.find import COMPOSE_FILE_NAMES
 from cli.stack.guard.files import digest_text
 from cli.stack.guard.settings import SettingChanges
 from cli.stack.guard.sources import BY_USER, COMPOSE, CheckoutSources, Source, read_deployed_sources
 from cli.stack.guard.value_files import INTERPOLATION, ValueRead
-from cli.stack.request import stack_api_path
 from common.compose.variables import split_variable_key, variable_key
 
 _COMPOSE_FILE_ENDINGS = (".yaml", ".yml", ".json", "standard input")
@@ -49,7 +49,7 @@ class LastDeploy:
 
     @cached_property
     def _stack(self) -> dict[str, Any]:
-        return self._client.get(stack_api_path(self._project.name)) if self.summary else {}
+        return self._client.get(CLUSTER_PATH + object_path("stacks", self._project.name)) if self.summary else {}
 
     @cached_property
     def changes(self) -> SettingChanges:
