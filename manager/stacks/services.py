@@ -97,8 +97,7 @@ def plan_service(
     _check_driver_options(view, desired, existing)
     try:
         is_retagged = existing is not None and _is_image_retagged(view, desired, existing)
-        if not desired.keeps_image:
-            spec = _pin_image(spec, desired.image, None if is_retagged else existing)
+        spec = _pin_image(spec, desired, None if is_retagged else existing)
     except InvalidArgument as error:
         raise ComposeError(f"services.{desired.key}.image", error.message) from None
 
@@ -293,8 +292,12 @@ def _check_image_exists(desired: DesiredService) -> None:
         raise ComposeError(f"services.{desired.key}.image", desired.image.error)
 
 
-def _pin_image(spec: ServiceSpec, image: PinnedImage, existing: Service | None) -> ServiceSpec:
+def _pin_image(spec: ServiceSpec, desired: DesiredService, existing: Service | None) -> ServiceSpec:
     """Return `spec` with its image pinned to a digest. Without a new digest, an unchanged image keeps its previous pin."""
+    if desired.keeps_image:
+        return spec
+
+    image = desired.image
     template = spec.task_template
     container = template.container_spec or ContainerSpec()
     name = parse_reference(container.image).with_default_tag().familiar_reference
