@@ -152,4 +152,4 @@ def test_service_page_and_editors_mask_values_until_revealed(page: Page) -> None
     expect(button(page, "Reveal values and edit")).to_be_visible()
     assert_nothing_is_exposed(page)
     button(page, "Reveal values and edit").click()
-    expect(page.get_by_label("Compose file")).to_have_value(re.compile(PASSWORD))
+    expect(page.get_by_label("Compose file")).to_have_value(re.compile(r"\$\{TOKEN\}"))

@@ -187,6 +187,8 @@ async def test_compose_file_is_planned_and_deployed(shoald: Daemon, services: Se
             in plan["Notes"]
         )
         await client.json("POST", "/shoal/v1/cluster/stacks/shop", project["deployment"])
+        edited = await client.json("POST", "/dashboard/project", {"name": "shop", "text": text, "revision": 1})
+        assert edited["revision"] == 1
         stack = await client.json("GET", "/shoal/v1/cluster/stacks/shop")
         assert "@" in stack["Revisions"][-1]["By"]  # same format as `shoal up`
     assert shoald.shoal("stack", "rm", "shop").returncode == 0

@@ -52,8 +52,11 @@ async def _parse_project(builder: LocalImageBuilder, manager: LocalManagerClient
     from worker.api.projects.compose_file import load_compose_text
 
     file = await http.read_json(request, ComposeTextRequest)
-    query = {"files": "1", "revision": str(file.revision)}
-    stored = await manager.get(f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values", query)
+    path = f"/shoal/v1/cluster/stacks/{quote(file.name, safe='')}/variables/values"
+    if file.revision:
+        stored = msgspec.json.decode(await manager.call("GET", path, files="1", revision=str(file.revision)))
+    else:
+        stored = await manager.get(path, {}, files="1")  # a node has no manager before its first deploy
     async with http.interrupt_on_disconnect(request):
         deployment = await load_compose_text(builder, file.name, file.text, file.deployed, stored)
     deployment = replace(deployment, author=caller.current_caller().name)

@@ -28,22 +28,27 @@ export function RevisionPicker({ name, revision: currentRevision, autoLoad, onEd
   const [stack, , reload] = useFetch<{ Revisions: RevisionWithProject[] }>(stackPath(name));
   const [selected, setSelected] = useState(0);
   const stored = useStoredValues(name);
-  const load = async ({ Number: number, Project }: RevisionWithProject): Promise<void> => {
+  const load = async ({ Number: number, Project }: RevisionWithProject, signal?: AbortSignal): Promise<void> => {
     const path = `${variablesPath(name)}/values?files=1&revision=${number}`;
     const { Editable } = await getJson<{ Editable?: { Project: typeof Project } }>(path);
+    if (signal?.aborted) return;
     const project = Editable?.Project ?? escapeDollars(Project); // managers before 0.5.0 return no references
     const masked = toComposeYaml(project, (unmasked) => maskSettings(unmasked, stored ?? []));
     onEdit(toComposeYaml(project), masked, Editable ? number : 0);
   };
-  const edit = (revision: RevisionWithProject): void =>
-    void load(revision).catch((error: unknown) => toast(error instanceof Error ? error.message : String(error), true));
+  const edit = (revision: RevisionWithProject, signal?: AbortSignal): void =>
+    void load(revision, signal).catch((error: unknown) =>
+      toast(error instanceof Error ? error.message : String(error), true),
+    );
   const newest = stack?.Revisions.at(-1)?.Number ?? currentRevision;
   useEffect(() => {
     if (newest !== currentRevision) void reload();
   }, [newest, currentRevision, reload]);
   useEffect(() => {
     const current = stack?.Revisions.at(-1);
-    if (autoLoad && current && stored) edit(current);
+    const stop = new AbortController();
+    if (autoLoad && current && stored) edit(current, stop.signal);
+    return () => stop.abort(); // a late response must not replace what the user has typed
   }, [autoLoad, stack, stored]);
   const revisions = [...(stack?.Revisions ?? [])].reverse();
   const revision = revisions.find((candidate) => candidate.Number === selected) ?? revisions[0];
