@@ -18,7 +18,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -71,7 +71,7 @@ test-all: test test-remainder
 test-remainder: docs test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -140,6 +140,13 @@ test-servers: setup
 test-projects:
 	@packaging/setup databases
 	$(PYTEST) tests/projects
+
+# Runs the guides of earlier releases in every setup, and then those that need several hosts or real applications.
+test-released:
+	@packaging/setup databases
+	packaging/peer
+	ALL_SETUPS=1 $(PYTEST) tests/released
+	$(PY) -m tests.released.replay
 
 # Takes real applications through updates and failures. APPS="django sqlite" selects some.
 test-apps:
