@@ -153,7 +153,7 @@ def test_up_exits_with_the_code_of_a_service_whose_update_is_rolled_back(shop: P
     override = shop.directory / "running.yaml"
     override.write_text("services: {check: {command: sleep 100000}}")
     shop.output("compose", "-f", "compose.yaml", "-f", "running.yaml", "up", "--wait", "check")
-    code, _, errors = shop.run("compose", "up", "--exit-code-from", "check", "check")
+    code, _, errors = shop.run("compose", "-f", "compose.yaml", "up", "--exit-code-from", "check", "check")
     shop.output("service", "rm", "shop_check")
     assert code == 3, errors
 
