@@ -152,17 +152,10 @@ def endpoints_affected_by_node(view: StoreView, before: Node | None, after: Node
 
 
 def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress: bool) -> Iterable[Backend]:
-    """Yield the service's backends.
-
-    If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready. A task that is still
-    starting is exempt while the proxy can hold requests for it.
-    """
+    """Yield the service's backends."""
     tasks = view.find(Task, "service", service.id)
     started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
-    ready = {id for id, task in started.items() if _is_ready(task)}
-    if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
-        is_held = is_ingress and _holds_requests(view, service)
-        ready = {id for id, task in started.items() if not is_held or _has_error(task)}
+    ready = _select_ready_ids(view, service, started, is_ingress=is_ingress)
     preferred = _find_preferred_task([started[id] for id in ready]) if is_ingress else None
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
     service_names = {name.lower() for name in (service.spec.name, *_aliases(view, service, network_id))}
@@ -181,6 +174,19 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
                 target_ports=ports,
                 preferred=task is preferred,
             )
+
+
+def _select_ready_ids(view: StoreView, service: Service, started: dict[str, Task], *, is_ingress: bool) -> set[str]:
+    """Return the IDs of the started tasks that receive traffic.
+
+    If none is healthy and the service keeps unhealthy tasks running, all started tasks count as ready. A task that is still
+    starting is exempt while the proxy can hold requests for it.
+    """
+    ready = {id for id, task in started.items() if _is_ready(task)}
+    if not ready and keeps_running_unhealthy(service.spec.labels, service.spec.task_template):
+        is_held = is_ingress and _holds_requests(view, service)
+        ready = {id for id, task in started.items() if not is_held or _has_error(task)}
+    return ready
 
 
 def _find_preferred_task(ready: list[Task]) -> Task | None:

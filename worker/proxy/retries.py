@@ -22,6 +22,7 @@ _POOL_NAME_VERSION = HAProxyVersion(3, 0)  # earlier versions use the SNI as the
 # The name starts with a null byte, so that TLS ignores it if it is appended to an SNI.
 _REQUIRE_NEW_CONNECTION = "set-var(txn.pool) uuid,regsub(^,%00),url_dec"
 _MARK_LAST_ATTEMPT = "set-var(txn.last_attempt_at) date(0,ms)"
+_HTTP2_PROTOCOL_OPTIONS = {"h2c": "proto h2", "https": "ssl verify none alpn h2,http/1.1"}
 _MAX_IDLE_HTTP2_CONNECTIONS = 64  # per task; HTTP/2 has no "Connection: close", so used connections stay in the pool
 
 
@@ -40,7 +41,7 @@ def _new_connection_rules(route: WebRoute) -> Iterator[str]:
     NTLM is exempt because it authenticates the connection, and gRPC because its servers announce a close in advance.
     """
     condition = "!is_retryable !{ req.fhdr(authorization) -m beg NTLM 'Negotiate TlRM' }"
-    if route.protocol in ("h2c", "https"):
+    if route.protocol in _HTTP2_PROTOCOL_OPTIONS:
         condition += " !{ req.hdr(content-type),field(1,+;) -m str application/grpc }"
     yield f"  http-request {_REQUIRE_NEW_CONNECTION} if {condition}"
     yield "  http-request set-header Connection close if { var(txn.pool) -m found } !{ req.hdr(upgrade) -m found }"
@@ -73,13 +74,11 @@ def _last_retry_rules() -> Iterator[str]:
 def http_server_options(route: WebRoute, version: HAProxyVersion) -> str:
     """Return the options that select the protocol and the connection pool of a route's servers."""
     options = []
-    pool_name = "var(txn.pool)"
-    if route.protocol == "h2c":
-        options.append(f"proto h2 pool-max-conn {_MAX_IDLE_HTTP2_CONNECTIONS}")
-    elif route.protocol == "https":
-        options.append(f"ssl verify none alpn h2,http/1.1 pool-max-conn {_MAX_IDLE_HTTP2_CONNECTIONS}")
-        pool_name = "var(txn.host),concat(,txn.pool)"
+    if route.protocol in _HTTP2_PROTOCOL_OPTIONS:
+        options.append(_HTTP2_PROTOCOL_OPTIONS[route.protocol])
+        options.append(f"pool-max-conn {_MAX_IDLE_HTTP2_CONNECTIONS}")
 
+    pool_name = "var(txn.host),concat(,txn.pool)" if route.protocol == "https" else "var(txn.pool)"
     if version < _POOL_NAME_VERSION:
         options.append(f"sni {pool_name}")
     elif route.protocol == "https":
