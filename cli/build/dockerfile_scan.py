@@ -48,13 +48,12 @@ def scan_dockerfile(
         if keyword == "ARG" and not images:
             _declare_variables(words, build_args, variables)
         elif keyword == "ARG" and expands_paths:
-            inherited = {word: variables[word] for word in words if word in variables}
-            _declare_variables(words, {**build_args, **inherited}, stage_variables)
+            _declare_variables(words, {**build_args, **_select_inherited(words, variables)}, stage_variables)
         elif keyword == "FROM":
             stage_variables = {}
             sources = [_expand(word, variables) for word in words[:1]]
         elif keyword in ("COPY", "ADD") and not sources:
-            paths += (_expand_known(word, stage_variables) for word in words[:-1])
+            paths += _expand_known(words[:-1], stage_variables)
         elif keyword == "RUN":
             mounted = _scan_mounts(flags)
             sources += mounted.images
@@ -70,6 +69,11 @@ def _declare_variables(words: list[str], build_args: Mapping[str, str | None], v
     for word in words:
         name, _, default = word.partition("=")
         variables[name] = build_args.get(name) or _expand(default.strip("\"'"), variables)
+
+
+def _select_inherited(words: list[str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the global variables that a stage's ARG names without a default."""
+    return {word: variables[word] for word in words if word in variables}
 
 
 def _scan_mounts(flags: list[tuple[str, str]]) -> DockerfileReferences:
@@ -116,8 +120,8 @@ def _expand(text: str, variables: Mapping[str, str]) -> str:
     return _VARIABLE.sub(lambda match: variables.get(match[1] or match[2]) or match[3] or "", text)
 
 
-def _expand_known(text: str, variables: Mapping[str, str]) -> str:
-    return _VARIABLE.sub(lambda match: variables.get(match[1] or match[2]) or match[0], text)
+def _expand_known(paths: list[str], variables: Mapping[str, str]) -> list[str]:
+    return [_VARIABLE.sub(lambda match: variables.get(match[1] or match[2]) or match[0], path) for path in paths]
 
 
 def _normalize_path(path: str) -> str:

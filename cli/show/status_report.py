@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cli.escape import escape_control_chars
+from cli.show.request_counts import format_request_counts
 from cli.show.revision_source import describe_source
 from cli.show.status_area import truncate_to_width
 from cli.show.style import colorize
@@ -20,6 +21,7 @@ _MIN_PROBLEM_HEIGHT = 10  # lines that problems can use even if services must be
 _MAX_TEXT_LINES = 3  # for one problem, without its remedy
 _MAX_VOLUME_ROWS = 4
 _MAX_MAINTENANCE_LINES = 3
+_MAX_REQUEST_LINES = 3
 _MAX_RESTART_CAUSE_LINES = 2
 _MAX_CROWDED_ROW_LINES = 2  # for one service, if not all addresses fit
 _UNLIMITED = 1 << 30
@@ -44,7 +46,7 @@ class StatusReport:
         self._color = color
 
     def lines(self) -> list[str]:
-        heading = [*self._heading(), *self._maintenance_section()]
+        heading = [*self._heading(), *self._maintenance_section(), *self._request_section()]
         volumes = self._volume_section()
         height = self._limit(HEIGHT) - len(heading) - len(volumes)
         left_by_services = height - len(self._service_section(_UNLIMITED)) - len(self._restart_section(0))
@@ -95,6 +97,12 @@ class StatusReport:
             lines += [f"Maintenance: {address} has the route option `maintenance`" for address in addresses]
         rows = [[escape_control_chars(line)] for line in lines]
         return _fit_rows(rows, self._limit(_MAX_MAINTENANCE_LINES), "sites in maintenance")
+
+    def _request_section(self) -> list[str]:
+        if not self._status["Services"]:
+            return []
+        rows = [[line] for line in format_request_counts(self._status)]
+        return _fit_rows(rows, self._limit(_MAX_REQUEST_LINES), "routes")
 
     def _service_section(self, height: int) -> list[str]:
         services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))

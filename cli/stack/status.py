@@ -11,6 +11,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.escape import echo, escape_control_chars
+from cli.show.request_counts import format_request_counts
 
 STATUS_PATH = "/shoal/v1/cluster/status"
 STARTUP_TIME = 5.0  # seconds for applications to open their ports
@@ -25,24 +26,42 @@ def warn_about_unreachable_services(client: DaemonClient, stack: str, names: Col
 
     Failing requests are reported for the whole stack, because a change to one service can break the route of another.
     """
-    try:
-        status = _wait_for_request_verdict(client, stack)
-    except ApiError:
-        return []  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
+    status = _fetch_verdict(client, stack=stack)
+    return _print_warnings(status, names) if status else []
+
+
+def report_release(client: DaemonClient, stack: str, names: Collection[str]) -> list[str]:
+    """Print the request counts, and then act like `warn_about_unreachable_services`."""
+    status = _fetch_verdict(client, requests=True, stack=stack)
+    if status is None:
+        return []
+    for line in format_request_counts(status):
+        echo(line, err=True)
+    return _print_warnings(status, names)
+
+
+def _print_warnings(status: dict[str, Any], names: Collection[str]) -> list[str]:
     warnings = _format_warnings(status, names)
     for warning in warnings:
         echo(warning, err=True)
     return warnings
 
 
-def _wait_for_request_verdict(client: DaemonClient, stack: str) -> dict[str, Any]:
+def _fetch_verdict(client: DaemonClient, **query: object) -> dict[str, Any] | None:
+    try:
+        return _wait_for_request_verdict(client, query)
+    except ApiError:
+        return None  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
+
+
+def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) -> dict[str, Any]:
     deadline = client.clock.monotonic() + REQUEST_CHECK_TIMEOUT
-    status: dict[str, Any] = client.get(STATUS_PATH, stack=stack)
+    status: dict[str, Any] = client.get(STATUS_PATH, **query)
     if status.get("CheckingRequests"):
         echo(f"Requests have been failing; waiting up to {REQUEST_CHECK_TIMEOUT:.0f}s for them to recover", err=True)
     while status.get("CheckingRequests") and client.clock.monotonic() < deadline:
         client.clock.sleep(REQUEST_POLL_INTERVAL)
-        status = client.get(STATUS_PATH, stack=stack)
+        status = client.get(STATUS_PATH, **query)
     return status
 
 
@@ -66,7 +85,7 @@ def warn_once_started(client: DaemonClient, stack: str, names: Collection[str]) 
 
 def warn_until_disconnected(client: DaemonClient, stack: str, names: Collection[str]) -> None:
     with suppress(CliError):  # the foreground reports a lost connection
-        printed = warn_about_unreachable_services(client, stack, names)
+        printed = report_release(client, stack, names)
         while True:
             time.sleep(FOREGROUND_POLL_INTERVAL)
             try:

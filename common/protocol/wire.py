@@ -385,9 +385,12 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
     networks: list[str] = []
 
 
+ReleaseMark = tuple[float, int]  # orders a stack's releases: the revision's timestamp, and how far its deploy has come
+
+
 class LoadRequest(Message, frozen=True, kw_only=True):
     """Requests the resource usage of `tasks` (IDs), custom `metrics` (under any keys), the idle time of `idle_services`,
-    and the recent requests of `routes`.
+    the recent requests of `routes`, and the totals of each route in `releases`.
     """
 
     id: str = ""
@@ -395,6 +398,15 @@ class LoadRequest(Message, frozen=True, kw_only=True):
     metrics: dict[str, MetricRequest] = msgspec.field(name="numbers", default_factory=dict)
     idle_services: list[str] = msgspec.field(name="visits", default_factory=list)
     routes: list[str] = []
+    releases: dict[str, ReleaseMark] = {}
+
+
+class RequestTotals(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Counts all responses of a route on one node during the last `seconds`. The `failed` ones have a 5xx status."""
+
+    total: int = 0
+    failed: int = 0
+    seconds: float = 0.0
 
 
 class RequestCounts(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -428,6 +440,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     metrics: dict[str, float | str] = msgspec.field(name="numbers", default_factory=dict)
     idle: dict[str, float] = {}
     requests: dict[str, RequestCounts] = {}  # by route
+    totals: dict[str, RequestTotals] = {}  # by route
 
 
 class Welcome(Message, frozen=True, kw_only=True):

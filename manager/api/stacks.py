@@ -57,7 +57,7 @@ from manager.stacks.revisions import (
     untracked_services,
     with_kept_contents,
 )
-from manager.stacks.rollback import find_directly_updated_services
+from manager.stacks.rollback import ROLLBACK_NOTE_PREFIX, describe_undone_rollback, find_directly_updated_services
 from manager.stacks.rollback_variables import RollbackVariables
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.serving import describe_serving
@@ -211,14 +211,18 @@ class StacksApi(Endpoints):
                 planned = plan_revision(view, stack, stack.current_revision.number)
                 if any(step.restart_causes and step.name in updated for step in planned.plan.steps):
                     return planned
-            return plan_revision(view, stack, default_rollback_revision(stack))
+
+            number = default_rollback_revision(stack)
+            planned = plan_revision(view, stack, number)
+            notes = [*planned.plan.notes, *describe_undone_rollback(stack, number)]
+            return planned._replace(plan=replace(planned.plan, notes=notes))
 
         def plan_revision(view: StoreView, stack: Stack, number: int) -> PlannedDeploy:
             revision = get_stack_revision(stack, number)
             variables = RollbackVariables(view, stack, revision, self._context.vault, author)
             prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
             live_specs = variables.find_live_specs() if to is None else {}
-            note = f"rollback to {number}"
+            note = f"{ROLLBACK_NOTE_PREFIX}{number}"
             planned = plan_deploy(
                 view, prepared, self._context.vault, note=note, restored=revision, live_specs=live_specs
             )

@@ -19,6 +19,7 @@ from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.api.services import MAX_INLINE_SERVICES
 from manager.api.web import service_urls
+from manager.dispatcher.request_counts import count_requests
 from manager.findings.finder import Subject, create_finder
 from manager.findings.finding import Category, Finding, SubjectType
 from manager.findings.services import describe_service_state
@@ -43,7 +44,7 @@ class StatusApi(Endpoints):
         return [web.get(PATH, self.status)]
 
     async def status(self, request: web.Request) -> web.Response:
-        """Return the status of `stack`, or of everything that the caller may see."""
+        """Return the status of `stack`, or of everything that the caller may see. `requests=1` adds the nodes' request counts."""
         stack_name = request.query.get("stack", "")
         hostnames = public_hostnames(_select_services(self._context.view, stack_name))
         await self._context.hostname_checker.refresh(self._context.store.view(), hostnames)
@@ -53,9 +54,15 @@ class StatusApi(Endpoints):
         stacks = _select_stacks(self._context.view, stack_name)
         checked_nodes = 0 if stack_name else view.count(Node)
         if len(services) + checked_nodes <= MAX_INLINE_SERVICES:
-            return http.json_response(self._status_json(view, services, stacks, stack_name))
-        frozen = self._context.store.frozen_view()
-        return http.json_response(await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name))
+            status = self._status_json(view, services, stacks, stack_name)
+        else:
+            frozen = self._context.store.frozen_view()
+            status = await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name)
+
+        if http.query_bool(request, "requests"):
+            query_loads = self._context.dispatcher.query_loads
+            status["Requests"] = await count_requests(self._context.store.view(), stacks, query_loads)
+        return http.json_response(status)
 
     def _status_json(
         self, view: StoreView, services: Sequence[Service], stacks: Sequence[Stack], stack_name: str

@@ -22,7 +22,20 @@ from manager.state.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
+ROLLBACK_NOTE_PREFIX = "rollback to "  # in `Revision.note`, followed by the number
 _NOT_RUN = FieldChange(name="state", old="", new="stopped, because a rollback runs no migration")
+
+
+def describe_undone_rollback(stack: Stack, target: int) -> list[str]:
+    """Return a note if a rollback has replaced revision `target`, so that returning to it undoes that rollback."""
+    successor = next((revision for revision in stack.revisions if revision.number == target + 1), None)
+    if successor is None or not successor.note.startswith(ROLLBACK_NOTE_PREFIX):
+        return []
+    name = stack.spec.name
+    return [
+        f"This returns to revision {target}, which was just rolled back. To go further back, choose a revision from "
+        f"`shoal stack history {name}`, and run `shoal rollback --to REVISION {name}`."
+    ]
 
 
 def find_migrations(revision: Revision, specs: Mapping[str, ServiceSpec]) -> set[str]:

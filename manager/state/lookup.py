@@ -80,6 +80,11 @@ def service_name(view: StoreView, id: str) -> str:
     return service.spec.name if service else id
 
 
+def proxy_node_ids(view: StoreView) -> list[str]:
+    """Return the IDs of the nodes whose proxies can report requests to routes."""
+    return [node.id for node in view.all(Node) if node.status.state == "ready"]
+
+
 def manager_addresses(view: StoreView) -> list[str]:
     """Return the host:port of every manager, reachable ones first."""
     statuses = [node.manager_status for node in view.all(Node) if node.manager_status and node.manager_status.addr]

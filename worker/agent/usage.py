@@ -65,7 +65,10 @@ class UsageReporter:
         at = time.monotonic()
         idle = await self._proxy.traffic.idle_seconds(request.idle_services) if request.idle_services else {}
         requests = self._proxy.failures.report(request.routes) if request.routes else {}
-        return wire.LoadReport(id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle, requests=requests)
+        totals = await self._proxy.traffic.releases.count(request.releases) if request.releases else {}
+        return wire.LoadReport(
+            id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle, requests=requests, totals=totals
+        )
 
     async def send_reports(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:
         while True:

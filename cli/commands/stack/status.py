@@ -39,14 +39,14 @@ def status(
 ) -> None:
     """Shows the services and their addresses, the last deploy, replication lag, backups, and problems with their remedies.
 
-    Without STACK, shows the project in the current directory, or else the whole cluster. Exits with 0 if everything works, 1 if
-    something does not, and 2 if there are only warnings or a service is still starting.
+    Without STACK, shows the project in the current directory, or else the whole cluster. Exits with 0 if no problem is known, 1 if
+    something does not work, and 2 if there are only warnings or a service is still starting.
     """
     if whole_cluster and (name or project_options_from(session, given).name):
         raise click.UsageError("--all cannot be combined with a stack name")
     stack = "" if whole_cluster else select_stack(session, name, given)
     try:
-        report = session.client.get(STATUS_PATH, stack=stack)
+        report = session.client.get(STATUS_PATH, requests=True, stack=stack)
     except ApiError as error:
         if error.code == ErrorCode.NO_SUCH_STACK:
             raise StackNotDeployed(stack) from None

@@ -49,7 +49,7 @@ from cli.stack.prefetch import prefetch_deploy_state
 from cli.stack.prepare import build_images_and_deployment
 from cli.stack.server_env import ServerEnvFiles
 from cli.stack.source import read_checkout_source
-from cli.stack.status import warn_about_unreachable_services, warn_once_started
+from cli.stack.status import report_release, warn_once_started
 from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.teardown import remove_stack
 from cli.stack.up_flags import (
@@ -258,7 +258,7 @@ def _wait_until_started(client: DaemonClient, deployed: _Deployed, options: UpOp
 
     if not options.as_json:
         _print_addresses(deployed, include_empty=True)
-    warn_about_unreachable_services(client, deployed.project.name, monitor.service_names)
+    report_release(client, deployed.project.name, monitor.service_names)
 
 
 def _run_in_foreground(
@@ -293,7 +293,7 @@ def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: Up
     monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=options.wait_timeout)
     if not options.as_json:
         _print_addresses(deployed)
-    warn_about_unreachable_services(client, deployed.project.name, monitor.service_names)
+    report_release(client, deployed.project.name, monitor.service_names)
 
 
 def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed) -> None:

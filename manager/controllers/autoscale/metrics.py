@@ -47,11 +47,6 @@ def has_finished_starting(view: StoreView, service: Service, task: Task) -> bool
     return test[:1] not in ([], ["NONE"]) or view.now - (task.status.up_since or EPOCH) >= STARTUP_GRACE_PERIOD
 
 
-def proxy_node_ids(view: StoreView) -> list[str]:
-    """Return the IDs of the nodes whose proxies can report requests to routes."""
-    return [node.id for node in view.all(Node) if node.status.state == "ready"]
-
-
 def has_recent_requests(service: Service, nodes: Iterable[str], reports: Mapping[str, LoadReport]) -> bool | None:
     """Return whether any of `nodes` recently got a request for the service, or None if unknown due to missing reports."""
     idle = [reports[id].idle.get(service.id) if id in reports else None for id in nodes]

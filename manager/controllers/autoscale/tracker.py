@@ -19,7 +19,6 @@ from manager.controllers.autoscale.metrics import (
     has_recent_requests,
     is_task_serving,
     load_measurement_error,
-    proxy_node_ids,
 )
 from manager.controllers.autoscale.policy import (
     CPU,
@@ -32,6 +31,7 @@ from manager.controllers.autoscale.policy import (
     stabilize_recommendation,
 )
 from manager.state.dependencies import is_update_in_progress
+from manager.state.lookup import proxy_node_ids
 from manager.state.scale import utilization_baseline, wakes_on_request
 from manager.state.slots import desired_replicas
 from manager.state.specs import task_template_at_version

@@ -12,10 +12,10 @@ from common.errors import VersionConflict
 from common.model import Node, Service
 from common.model.web import RequestFailure
 from common.protocol.wire import LoadReport, LoadRequest
-from manager.controllers.autoscale.metrics import proxy_node_ids
 from manager.controllers.requests.decision import judge_route
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.remote.managers import LoadRequests
+from manager.state.lookup import proxy_node_ids
 from manager.state.request_failures import judged_routes, suspecting_nodes
 from manager.store.base import ObjectChange, PutObject, Store, StoreView
 

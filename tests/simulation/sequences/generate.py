@@ -137,6 +137,8 @@ class _Generator:
         else:
             steps.append("up")
         self._extend(steps, weights, length - 2)
+        if self._builds:
+            steps.append(f"foreign-build {self._choose('run', 'run', 'create', 'no-build', 'up')}")
         return [*steps, "heal", "down"]
 
     def _extend(self, steps: list[str], weights: dict[str, float], length: int) -> None:

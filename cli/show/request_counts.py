@@ -1,0 +1,43 @@
+"""Describes the requests that the proxies have counted since a release."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from cli.escape import escape_control_chars
+from cli.show.units import humanize_duration
+
+
+def format_request_counts(status: Mapping[str, Any]) -> list[str]:
+    """Return a line for each route, most failures first, or one line that explains why nothing was measured."""
+    routes = status.get("Requests")
+    if routes is None:
+        return []  # a manager of 0.4.0 or earlier
+    if not routes:
+        return ["Requests: not measured; only the HTTP routes that a stack declares are counted"]
+
+    measured = [route for route in routes if route["ReportingNodes"]]
+    if not measured:
+        return ["Requests: not measured, because no node's proxy has reported counts"]
+    if not any(route["Total"] for route in measured):
+        shortest = min(measured, key=lambda route: route["Seconds"])
+        return [f"Requests: none {_describe_coverage(shortest)}, so nothing was measured"]
+
+    routes = sorted(routes, key=lambda route: (-route["Failed"], -route["Total"]))
+    return [escape_control_chars(f"Requests: {_describe_route(route)} ({route['Route']})") for route in routes]
+
+
+def _describe_route(route: Mapping[str, Any]) -> str:
+    if not route["ReportingNodes"]:
+        return "not measured"
+    if not route["Total"]:
+        return f"none {_describe_coverage(route)}"
+    return f"{route['Failed']:,} of {route['Total']:,} returned 5xx {_describe_coverage(route)}"
+
+
+def _describe_coverage(route: Mapping[str, Any]) -> str:
+    period = f"in {humanize_duration(route['Seconds']).lower()}"
+    if route["ReportingNodes"] < route["Nodes"]:
+        return f"{period} on {route['ReportingNodes']} of {route['Nodes']} nodes"
+    return period

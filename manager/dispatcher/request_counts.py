@@ -1,0 +1,68 @@
+"""Has the nodes count each route's requests from its stack's last release on. Nothing is stored, and no verdict follows.
+
+Every query carries the release's mark, and a node restarts its count when the mark advances. ReleaseCountController sends that query
+during a deploy, and the status endpoint repeats it to read the counts. A node that missed the deploy starts counting then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from typing import Any
+
+from common.model import Service, Stack, Task, TaskState
+from common.model.stack import DEPLOYING, ROLLED_BACK, ServiceProgress
+from common.model.web import TLS_PASSTHROUGH
+from common.protocol.wire import LoadReport, LoadRequest, ReleaseMark
+from common.web.service_routes import explicit_web_routes
+from manager.dispatcher.remote.managers import LoadRequests
+from manager.state.lookup import proxy_node_ids
+from manager.store.base import StoreView
+
+QueryLoads = Callable[[LoadRequests], Awaitable[Mapping[str, LoadReport]]]
+
+
+async def count_requests(view: StoreView, stacks: Iterable[Stack], query_loads: QueryLoads) -> list[dict[str, Any]]:
+    """Return the JSON form of each route's counts. `Seconds` is the longest period that one of the `ReportingNodes` covers."""
+    marks = {route: mark for stack in stacks for route, mark in mark_routes(view, stack).items()}
+    if not marks:
+        return []
+    node_ids = proxy_node_ids(view)
+    reports = await query_loads(dict.fromkeys(node_ids, LoadRequest(releases=marks)))
+
+    rows = []
+    for route in sorted(marks):
+        totals = [report.totals[route] for report in reports.values() if route in report.totals]
+        rows.append(
+            {
+                "Route": route,
+                "Total": sum(each.total for each in totals),
+                "Failed": sum(each.failed for each in totals),
+                "Seconds": round(max((each.seconds for each in totals), default=0.0), 1),
+                "ReportingNodes": len(totals),
+                "Nodes": len(node_ids),
+            }
+        )
+    return rows
+
+
+def mark_routes(view: StoreView, stack: Stack) -> dict[str, ReleaseMark]:
+    services = view.find(Service, "stack", stack.spec.name)
+    routes = [route for each in services for route in explicit_web_routes(each.spec) if route.tls != TLS_PASSTHROUGH]
+    if not routes:
+        return {}
+
+    revision = stack.current_revision
+    switches = sum(_count_version_switches(view, progress) for progress in revision.progress.values())
+    return {route.host_path: (revision.at.timestamp(), switches) for route in routes}
+
+
+def _count_version_switches(view: StoreView, progress: ServiceProgress) -> int:
+    """Return 0 before the service has started the revision's version, 1 afterward, and 2 once it has left it again."""
+    if progress.state == ROLLED_BACK:
+        return 2
+    if progress.state != DEPLOYING:
+        return 1
+    running = (
+        task for task in view.find(Task, "service", progress.service_id) if task.status.state == TaskState.RUNNING
+    )
+    return int(any(task.spec_version.index == progress.spec_version for task in running))
