@@ -120,6 +120,8 @@ def plan_deploy(
     revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
     delivering = () if keeps_release else prepared.services.values()
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
+    if keeps_release:
+        revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)

@@ -63,6 +63,7 @@ SEQUENCES = {
     "shutdown during a drain's handover": "up; drain 2; wait 0.5; shutdown 1 1",
     "rotations through a reference": "rotate-reference apply 1; rotate-reference up 2; rotate-reference down 3",
     "variable after direct changes": "up; scale 3; service-update web env; variable apply 1; rollback; rollback-to 0",
+    "variable after a new path was rolled back": "edit migrate none; up; edit uploads path; edit fault db-crash; up; variable apply 1",
     "rotations": "rotate failure 1; rotate success 2; rotate canary 3",
     "rotations with shared files": "edit uploads path; rotate failure 1; rotate canary 2; checkouts none followed 3",
     "imports": "edit fault web-crash; import 1 none 0; edit fault web-slow; import 1 INT 4; import 2 KILL 4; heal",
