@@ -49,7 +49,7 @@ from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.foreign_images import find_foreign_images
 from manager.state.holds import backend_ports
 from manager.state.path_files import find_task_generations
-from manager.state.policy import requests_guarded_overlap
+from manager.state.policy import must_reopen_ports
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.state.standby import find_standby_groups
@@ -317,7 +317,7 @@ class NodeAssignments:
         ports = backend_ports(service)
         if not ports or not self._supports_backend_ports:
             return task
-        if requests_guarded_overlap(service.spec):
+        if must_reopen_ports(service.spec):
             return replace(task, backend_ports=ports)
         if self._supports_port_holds:
             return replace(task, backend_ports=ports, backend_ports_optional=True)

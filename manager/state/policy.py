@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common.compose.names import READY_TIMEOUT_LABEL
 from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
@@ -44,6 +45,12 @@ def requests_guarded_overlap(spec: ServiceSpec) -> bool:
     if config is None or not runtime_policy(spec.labels).guards_updates:
         return False
     return choose_update_order(spec).order == START_FIRST and config.failure_action == "rollback"
+
+
+def must_reopen_ports(spec: ServiceSpec) -> bool:
+    """Return whether a new task fails unless it listens, because the user has asked for an overlap or set a `ready_timeout`."""
+    requests_overlap = spec.update_config is not None and choose_update_order(spec).order == START_FIRST
+    return requests_overlap or READY_TIMEOUT_LABEL in spec.labels
 
 
 def service_policy(service: Service) -> ServicePolicy:

@@ -15,18 +15,15 @@ from manager.store.base import StoreView
 
 def starts_replacement_first(view: StoreView, service: Service, task: Task, *, rollback: bool = False) -> bool:
     """Return whether `task` keeps running until its replacement is ready."""
-    policies = resolve_policy(
-        service.spec
-    )  # an earlier release may have stored an order that its ports or volumes forbid
+    # An earlier release may have stored an order that the service's ports or volumes forbid.
+    policies = resolve_policy(service.spec)
     policy = policies.rollback if rollback else policies.update
     return policy.order == START_FIRST and not _has_unshared_volume(view, service, task, policy)
 
 
 def _has_unshared_volume(view: StoreView, service: Service, task: Task, policy: UpdatePolicy) -> bool:
-    if (
-        not policy.is_configured and not task.status.stateless
-    ):  # only the worker knows the volumes that the image declares
-        return True
+    if not policy.is_configured and not task.status.stateless:
+        return True  # only the worker knows the volumes that the image declares
     return bool(single_writer_volume(view, service))
 
 

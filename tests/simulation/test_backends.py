@@ -15,6 +15,7 @@ from common.reasons import Reason
 from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
+from manager.loops.rollback import roll_back_service
 from manager.stacks.planner import plan_deploy
 from manager.stacks.translate import prepare_deployment
 from manager.state.holds import awaits_sole_dependency, find_held_ports
@@ -299,6 +300,41 @@ def test_ports_of_a_release_are_recorded_once_it_has_succeeded(listens: str, rec
     assert shop.named("app").listening_ports == (9000,)
     shop.finish_update()
     assert shop.named("app").listening_ports == recorded
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_optional"),
+    [
+        ({}, True),
+        ({"deploy": OVERLAP}, False),
+        ({"deploy": {"update_config": {"order": "start-first"}}}, False),
+        ({"x-shoal": {"ready_timeout": "3m"}}, False),
+    ],
+)
+def test_release_must_listen_if_it_declares_an_overlap_or_a_timeout(keys: dict, is_optional: bool) -> None:
+    shop = Shop(app=define())
+    shop.deploy(app=define(start=100, **keys))
+    shop.advance(1)
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, SUPPORTED_FEATURES)
+    sent = node.take_snapshot(shop.view).tasks.values()
+    assert {(task.backend_ports, task.backend_ports_optional) for task in sent} == {((9000,), is_optional)}
+
+
+@pytest.mark.parametrize("command", ["rollback", "service rollback"])
+@pytest.mark.parametrize(("listened", "awaited"), [("", ()), ("9100", (9100,))])
+def test_rollback_awaits_ports_only_if_its_version_listened(command: str, listened: str, awaited: tuple) -> None:
+    first = define(listened, deploy=OVERLAP)
+    shop = Shop(nginx=NGINX, app=first)
+    shop.deploy(app=define("9100", image="example:2", deploy=OVERLAP))
+    shop.finish_update()
+    assert shop.named("app").listening_ports == (9100,)
+
+    if command == "rollback":
+        shop.deploy(app=first)
+    else:
+        shop.commit(*roll_back_service(shop.view, shop.named("app")).changes)
+    shop.advance(1)
+    assert shop.named("app").listening_ports == awaited
 
 
 def test_inferred_order_is_ignored_and_the_first_plan_says_so() -> None:
