@@ -2,8 +2,8 @@
 
 Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older tasks.
 
-If a dependency has `restart` set, updating the dependency also restarts the dependent service. If a dependency is rolled back or has failed
-for good, the update that waits for it is rolled back too, unless it has another failure action.
+If a dependency has `restart` set, updating the dependency also restarts the dependent service. If a dependency is rolled back, is removed
+or has failed for good, the update that waits for it is rolled back too, unless it has another failure action.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from manager.state.dependencies import (
     has_failed_for_good,
     is_rollout_settled,
     resolve_dependency,
+    was_removed_directly,
 )
 from manager.state.policy import service_policy
 from manager.state.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
@@ -129,6 +130,8 @@ def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change
 
 def _describe_dependency_failure(view: StoreView, service: Service, dependency: Dependency) -> str:
     """Return what became of the dependency, or "" if the service keeps waiting for it."""
+    if was_removed_directly(view, service, dependency):
+        return "was removed: `shoal up` creates it again"
     target = resolve_dependency(view, service, dependency)
     if target is None or service.update_status is None or service.fallback is None:
         return ""

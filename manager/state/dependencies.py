@@ -13,7 +13,12 @@ from common.reasons import UNHEALTHY_REASONS
 from common.specs.graph import shortest_path
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.policy import service_policy
-from manager.state.progress_lookup import is_marked_stable, is_skipped_migration, is_stopped_after_completion
+from manager.state.progress_lookup import (
+    find_service_stack,
+    is_marked_stable,
+    is_skipped_migration,
+    is_stopped_after_completion,
+)
 from manager.state.runs import awaits_first_run, has_completed_during_current_run
 from manager.state.slots import awaits_dependencies, desired_replicas, is_job
 from manager.state.task_counts import count_service_tasks, keeps_failing, permanently_finished_tasks, tasks_in_phase
@@ -81,7 +86,27 @@ def _is_required(view: StoreView, service: Service, dependency: Dependency, targ
         return False
     if target is not None and dependency.condition != "completed":
         return True
-    return not (service_policy(service).tracks_stable_version and is_marked_stable(view, service))
+    if not service_policy(service).tracks_stable_version:
+        return True
+    if target is None and _has_left_stack(view, service, dependency):
+        return False
+    return not is_marked_stable(view, service)
+
+
+def _has_left_stack(view: StoreView, service: Service, dependency: Dependency) -> bool:
+    """Return whether the current revision lacks the dependency, which the spec of a rolled back service can still name."""
+    stack = find_service_stack(view, service)
+    if stack is None or not stack.revisions:
+        return False
+    return dependency.service not in stack.current_revision.project.get("services", {})
+
+
+def was_removed_directly(view: StoreView, service: Service, dependency: Dependency) -> bool:
+    """Return whether the current revision has deployed the dependency, and it no longer exists."""
+    stack = find_service_stack(view, service)
+    if stack is None or resolve_dependency(view, service, dependency):
+        return False
+    return dependency.service in stack.current_revision.project.get("services", {})
 
 
 def has_failed_for_good(view: StoreView, service: Service, condition: str) -> bool:

@@ -21,9 +21,6 @@ class DirectSteps:
         service = self._user.deployed().get(role)
         if service is None or self._checks.stopped - {role} or not self._checks.has_worked:
             return  # the update could wait forever for a dependency
-        dependencies = {each["Service"] for each in service["Spec"].get("DependsOn", ())}
-        if not dependencies.issubset(self._user.deployed_names().values()):
-            return  # likewise, if a rollback has restored a dependency that the failed deploy removed
         was_settled = self._checks.is_settled()
         if change == "crash" and not (was_settled and _rolls_back(service)):
             return

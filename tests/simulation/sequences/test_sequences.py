@@ -154,6 +154,10 @@ SEQUENCES = {
         "edit canary yes; edit uploads path; edit job yes; up; edit replicas 3; edit uploads shared; planned-up; "
         "service-rollback web; drain 1; detach"
     ),
+    "variables without a removed dependency": (
+        f"up; edit migrate none; {NEXT}; up; service-rollback web; variable apply 1; heal; rollback"
+    ),
+    "update without a removed dependency": "up; edit migrate none; edit fault web-crash; up; wait 35; service-update web env",
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
