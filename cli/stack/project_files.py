@@ -38,7 +38,9 @@ class ProjectFileSender:
     """Plans the paths of one deployment, and checks them against the stack's volumes. Raises CliError."""
 
     def __init__(self, node: DeployTargetNode, project: ComposeProject, sections: Sections) -> None:
+        self._node = node
         self._client = node.client
+        self._directory = project.files.directory
         self._compose = project.compose
         self._stack = project.name
         self._files_path = "/shoal/v1" + object_path("stacks", project.name, "files")
@@ -103,6 +105,9 @@ class ProjectFileSender:
                 check_not_on_nodes(source, [*map(escape_control_chars, nodes.get(source.location, ()))])
 
     def _check(self, request: dict[str, Any]) -> Any:
+        origin = self._node.fetch_stack_summary(self._stack).get("Origin")
+        if origin and origin["Directory"] != self._directory:
+            request = {**request, "IsOtherDirectory": True}
         return self._client.post_compressed(f"{self._files_path}/check", request)
 
     def upload(self) -> None:

@@ -87,10 +87,11 @@ def plan_checkout(
     policy: str,
     *,
     is_read_only: bool = False,
+    is_other_directory: bool = False,
 ) -> MergePlan:
     """Plan the deploy of a checkout, which may lack untracked files or have its own versions of them."""
     planner = _MergePlanner(delivered, current, project, manifest, policy)
-    planner.keep_untracked_files(is_read_only)
+    planner.keep_untracked_files(is_read_only, is_other_directory)
     plan = planner.plan()
     planner.compare_senders()
     return plan
@@ -115,18 +116,19 @@ class _MergePlanner:
         self._status = GitStatus(manifest)
         self._former_status = GitStatus(delivered.manifest)
         self._kept = {decode_name(name) for name in manifest.kept}
+        self._formerly_kept = {decode_name(name) for name in delivered.manifest.kept}
         self._missing = sorted(delivered.written.keys() - project.keys())
         self._changed = sorted(name for name, entry in project.items() if entry != self._last_version(name))
         self._removed: set[str] = set()
         self._application_directories: dict[str, bool] = {}
         self._plan = MergePlan()
 
-    def keep_untracked_files(self, is_read_only: bool) -> None:
+    def keep_untracked_files(self, is_read_only: bool, is_other_directory: bool) -> None:
         """Keep the untracked files that the checkout lacks, unless it withdrew them from a read-only path or has `content: files`."""
         kept = []
         deleted = []
         for name in filter(self._is_unchanged_file, self._missing):
-            if self._is_deletable(name) or (is_read_only and self._is_withdrawn(name)):
+            if self._is_deletable(name) or (is_read_only and self._is_withdrawn(name, is_other_directory)):
                 deleted.append(name)
             else:
                 kept.append(name)
@@ -250,13 +252,14 @@ class _MergePlanner:
         # A clone lacks keys, dependencies and uploads altogether, but a build has its own version of `dist`.
         return root in self._changed_directories and not self._has_application_files(parent_name(name))
 
-    def _is_withdrawn(self, name: str) -> bool:
+    def _is_withdrawn(self, name: str, is_other_directory: bool) -> bool:
         """Return whether this checkout delivered an untracked file, and has removed it since."""
         if self._tracking.is_missing:
             return False
         root = self._status.rules.find_root(name)
-        if not (self._former_status.find_sender(name) and self._tracking.checkout):
-            return root in self._changed_directories  # versions before 0.4.0 identify no checkout
+        if not self._former_status.find_sender(name):  # versions before 0.4.0 identify no checkout
+            was_in_this_directory = not is_other_directory and not is_inside_any(name, self._formerly_kept)
+            return was_in_this_directory and root in self._changed_directories
         if self._is_from_other_checkout(name):
             return False
         if not root:

@@ -34,6 +34,7 @@ class CheckFilesRequest(Spec, frozen=True, kw_only=True):
     policy: str = ""
     image: str = ""
     has_volume: bool = True
+    is_other_directory: bool = False  # the stack was last deployed from another one
 
 
 class CheckFilesResponse(Spec, frozen=True, kw_only=True):

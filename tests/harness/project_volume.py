@@ -46,6 +46,7 @@ class ProjectVolume:
         self.paths = DeployedPaths(volumes=["app"])
         self.is_followed = False
         self.is_read_only = False
+        self._deployed_checkout = self.checkout
         self._images = directory / "images"
         for path in (self.root, self.checkout, self._images):
             path.mkdir(parents=True)
@@ -103,6 +104,7 @@ class ProjectVolume:
                 self._store(tags["tag"], stream_combined_image(self._deployed_root, self._images / delivery.tag))
         self.deployed = DeployedContent(image, DATA_PATH, content.policy)
         self.warnings = "\n".join(planner.warnings)
+        self._deployed_checkout = self.checkout
         self.blockers = planner.blockers
         return "\n".join(planner.notes)
 
@@ -129,6 +131,7 @@ class ProjectVolume:
             archive.extractall(self._images / tag, numeric_owner=True)
 
     def _check(self, body: dict) -> dict:
+        body = {**body, "IsOtherDirectory": self.checkout != self._deployed_checkout}
         if self.is_read_only:
             return msgspec.to_builtins(check_image(self._deployed_root, msgspec.convert(body, CheckFilesRequest)))
         return msgspec.to_builtins(check_volume(self.root, msgspec.convert(body, CheckFilesRequest)))

@@ -102,6 +102,7 @@ def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: Ch
         manifest._replace(tracking=tracking),
         request.policy,
         is_read_only=not request.has_volume,
+        is_other_directory=request.is_other_directory,
     )
     return CheckFilesResponse(
         is_complete=True,

@@ -1,10 +1,13 @@
 """Tests with real Git repositories that tracked files follow the checkout, and that untracked ones are protected."""
 
+from unittest.mock import patch
+
 import pytest
 
 from common.compose.errors import ComposeError
 from common.fs.local_git import read_head_commit
 from common.project_paths import FILES
+from common.projectfiles.checkout import PathCheckout
 from tests.harness.project_volume import ProjectVolume, write_files
 from worker.volumes import project_content
 
@@ -295,14 +298,27 @@ def test_read_only_path_loses_the_files_that_its_checkout_withdrew(volume, patte
     assert volume.files() == {"main": "1", "dist/index.html": "1"}
 
 
-def test_read_only_path_keeps_the_files_of_another_checkout(volume):
+def deploy_without_checkout_id(volume):
+    with patch.object(PathCheckout, "id", ""):
+        deploy_without_tracking(volume)
+
+
+@pytest.mark.parametrize(
+    ("deploy_first", "deploy_clone"),
+    [
+        (ProjectVolume.up, ProjectVolume.up),
+        (deploy_without_checkout_id, ProjectVolume.up),
+        (ProjectVolume.up, deploy_without_checkout_id),
+    ],
+)
+def test_read_only_path_keeps_the_files_of_another_checkout(volume, deploy_first, deploy_clone):
     make_read_only(volume, "uploads/")
     write_files(volume.checkout, {"uploads/real": "1"})
-    volume.up()
+    deploy_first(volume)
     volume.clone()
     for version in "12":
         write_files(volume.checkout, {"uploads/test": version})
-        volume.up()
+        deploy_clone(volume)
     assert volume.files() == {"main": "1", "uploads/real": "1", "uploads/test": "2"}
 
 
@@ -319,7 +335,7 @@ def test_read_only_path_keeps_its_key_after_git_clean_and_a_build(volume):
 def test_rebuilt_read_only_directory_loses_the_files_from_before_an_upgrade(volume):
     make_read_only(volume, "dist/")
     write_files(volume.checkout, {"dist/old": "1"})
-    deploy_without_tracking(volume)
+    deploy_without_checkout_id(volume)
     (volume.checkout / "dist/old").rename(volume.checkout / "dist/new")
     volume.up()
     assert volume.files() == {"main": "1", "dist/new": "1"}
