@@ -7,12 +7,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from common.compose.attachments import host_or_none_network_mode
 from common.compose.images import build_input_keys
-from common.compose.names import EXTENSION_KEY
 from common.compose.service_names import cluster_service_name
+from common.compose.used_resources import find_used_resources
 from common.compose.variables import PROJECT_TEMPLATE
-from common.compose.web import find_route_references
 from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
@@ -49,7 +47,7 @@ def select_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDe
 def restrict_to_selected_services(prepared: PreparedDeployment) -> PreparedDeployment:
     _, deployment, translated, specs, *_ = prepared
     services = _select_keys(deployment.project["services"], deployment.only)
-    used = {section: _referenced_names(services.values(), section) for section in _RESOURCE_SECTIONS}
+    used = {section: find_used_resources(services.values(), section) for section in _RESOURCE_SECTIONS}
     project = {
         section: _select_keys(deployment.project.get(section, {}), used[section]) for section in _RESOURCE_SECTIONS
     }
@@ -126,7 +124,7 @@ def _add_services(partial: Deployment, source: Deployment, keys: Collection[str]
     others = _select_keys(source.project.get("services", {}), keys)
     project = {"services": {**others, **partial.project["services"]}}
     for section in _RESOURCE_SECTIONS:
-        retained = _select_keys(source.project.get(section, {}), _referenced_names(others.values(), section))
+        retained = _select_keys(source.project.get(section, {}), find_used_resources(others.values(), section))
         project[section] = {**retained, **partial.project.get(section, {})}
     added = _object_keys(project) - _object_keys(partial.project)
     return replace(
@@ -153,14 +151,4 @@ def _object_keys(project: Mapping[str, Mapping[str, Any]]) -> set[str]:
 
 
 def find_services_using(project: Mapping[str, Mapping[str, Any]], section: str, name: str) -> set[str]:
-    return {key for key, service in project["services"].items() if name in _referenced_names([service], section)}
-
-
-def _referenced_names(services: Iterable[dict[str, Any]], section: str) -> set[str]:
-    names = set()
-    for service in services:
-        default = ("default",) if section == "networks" and not host_or_none_network_mode(service) else ()
-        for entry in service.get(section) or default:
-            names.add(str(entry.get("source", "") if isinstance(entry, dict) else entry).partition(":")[0])
-        names.update(find_route_references((service.get(EXTENSION_KEY) or {}).get("web"), section))
-    return names
+    return {key for key, service in project["services"].items() if name in find_used_resources([service], section)}

@@ -15,9 +15,11 @@ from cli.stack.guard.last_deploy import LastDeploy
 from cli.stack.guard.other_files import find_added_file_changes, find_unread_file_changes
 from cli.stack.guard.settings import Setting
 from cli.stack.guard.sources import CheckoutSources
+from cli.stack.guard.unrecorded_edits import find_unrecorded_edits
 from cli.stack.guard.variables import find_lost_environment, find_lost_interpolations, find_replaced_stored_values
 from cli.stack.local_values import find_local_value_differences
 from cli.stack.repository import find_project_id
+from common.composefile.normalize import normalize_project
 
 # If several causes explain a change, the first one is reported.
 _CHECKS = (
@@ -27,6 +29,7 @@ _CHECKS = (
     find_lost_environment,
     find_replaced_stored_values,
     find_lost_edits,
+    find_unrecorded_edits,
 )
 
 
@@ -59,12 +62,24 @@ def _takes_effect(project: ComposeProject, summary: Mapping[str, Any], change: U
     service = change.setting.service
     if not service:
         section, _, name = change.setting.owner.partition(".")
-        return not name or name in project.compose.sections.get(section, ())  # otherwise, its services are reported
+        if not name:
+            return True
+        if name not in project.compose.sections.get(section, ()):
+            return False  # its services are reported
+        return change.cause.affects_stack or _is_used_by_selection(project, section, name)
     if service in project.inactive:
         return False
     if project.only and service not in project.only and not change.cause.affects_stack:
         return False
     return service in project.compose["services"] or not _is_kept_orphan(project, summary, service)
+
+
+def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> bool:
+    from common.compose.used_resources import find_used_resources  # most deploys do not get here
+
+    services = normalize_project(project.compose)["services"]
+    selected = (services[key] for key in project.only or services)
+    return name in find_used_resources(selected, section)
 
 
 def _is_kept_orphan(project: ComposeProject, summary: Mapping[str, Any], service: str) -> bool:

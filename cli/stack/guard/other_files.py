@@ -28,7 +28,8 @@ def find_unread_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Ite
             if source.file not in read and not _is_withdrawn(checkout, last, source):
                 cause = _describe_unread_file(checkout, last, source)
                 for setting in _find_lost_settings(checkout, last, owner, source):
-                    yield UnintendedChange(cause, setting)
+                    if not _has_successor(checkout, last, source, setting):
+                        yield UnintendedChange(cause, setting)
 
 
 def find_added_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
@@ -43,21 +44,31 @@ def find_added_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Iter
 
 
 def _is_withdrawn(checkout: CheckoutSources, last: LastDeploy, source: Source) -> bool:
-    """Return whether the file was removed or renamed on purpose: in the checkout that deployed it, or by a commit."""
-    file = checkout.files.named(source.file)
-    has_path = checkout.project.files_source == "--path"
-    if source.checkout == checkout.id and not source.chosen_by and not has_path:
-        return True
-    if not file.exists and {source.file, checkout.compose_files[0].name} <= {*BASE_FILE_NAMES}:
-        return True
-    if not source.tracked:
+    """Return whether a file with a default name was removed where it was deployed: by the user, or by a commit."""
+    if source.chosen_by or checkout.project.files_source == "--path":
+        return False
+    return source.checkout == checkout.id or (not last.is_other_directory and _is_dropped_by_commit(checkout, source))
+
+
+def _is_dropped_by_commit(checkout: CheckoutSources, source: Source) -> bool:
+    choices = (source.chosen_by, checkout.chosen_by)
+    is_deselected = BY_COMMIT in choices and BY_USER not in choices
+    return source.tracked and (is_deselected or checkout.files.named(source.file).is_absent_from_commit)
+
+
+def _has_successor(checkout: CheckoutSources, last: LastDeploy, source: Source, setting: Setting) -> bool:
+    """Return whether the file was renamed, and still has a value for the setting."""
+    base = checkout.compose_files[0]
+    is_base_renamed = {source.file, base.name} <= {*BASE_FILE_NAMES} and not checkout.files.named(source.file).exists
+    is_forgotten = source.chosen_by == BY_USER and not checkout.chosen_by
+    if not is_base_renamed and (is_forgotten or not _is_dropped_by_commit(checkout, source)):
         return False
 
-    if BY_USER not in (source.chosen_by, checkout.chosen_by):
-        is_deselected = BY_COMMIT in (source.chosen_by, checkout.chosen_by) and file.exists
-        return is_deselected or file.is_absent_from_commit
-    has_successor = bool(checkout.chosen_by) and len(checkout.compose_files) >= len(last.compose_files)
-    return file.is_absent_from_commit and (has_successor or not source.chosen_by)
+    new_files = [file for file in checkout.compose_files if file.name not in last.compose_files]
+    is_unattributed = "" in source.digests  # the record does not list the file's settings
+    if new_files and (is_unattributed or base in new_files):
+        return not last.changes.removes(setting)
+    return any(setting in checkout.find_supplied(file) for file in new_files)
 
 
 def _find_lost_settings(checkout: CheckoutSources, last: LastDeploy, owner: str, source: Source) -> Iterator[Setting]:
@@ -87,18 +98,22 @@ def _find_overridden_settings(
     is_renamed = file.is_tracked and any(
         checkout.files.named(name).is_absent_from_commit for name in last.compose_files[1:]
     )
-    is_committed_choice = checkout.chosen_by == BY_COMMIT and base.chosen_by != BY_USER
-    if is_own_edit or is_committed_choice or (is_renamed and base.chosen_by == checkout.chosen_by):
+    if is_own_edit or (is_renamed and base.chosen_by == checkout.chosen_by):
         return []
 
     changed = [setting for setting in checkout.find_supplied(file) if not last.changes.keeps(setting)]
     if file.name in OVERRIDE_FILE_NAMES:
         return changed
+    if checkout.chosen_by == BY_COMMIT and base.chosen_by != BY_USER:
+        return []
     return [setting for setting in changed if last.changes.find_deployed(setting)]
 
 
 def _describe_unread_file(checkout: CheckoutSources, last: LastDeploy, source: Source) -> Cause:
-    if checkout.files.named(source.file).exists:
+    if _is_dropped_by_commit(checkout, source):
+        confirmation = _advise_files(checkout, [file.name for file in checkout.compose_files])
+        remedy = f"Restore the file's settings, or confirm the new files. {confirmation}"
+    elif checkout.files.named(source.file).exists:
         remedy = _advise_files(checkout, [*dict.fromkeys([*last.compose_files, source.file])])
     else:
         remedy = "Copy the file from the checkout that deployed it, or commit it there."

@@ -91,6 +91,9 @@ class SettingChanges:
         new = _select(self._new, setting)
         return [Setting(setting.owner, key) for key in old | new if old.get(key, ...) != new.get(key, ...)]
 
+    def removes(self, setting: Setting) -> bool:
+        return bool(self.find_deployed(setting)) and not _select(self._new, setting)
+
     def keeps(self, setting: Setting) -> bool:
         """Return whether the setting is known to stay the same. Revisions do not show builds or the contents of secrets."""
         has_content = setting.owner.startswith(SECTIONS)

@@ -120,7 +120,7 @@ class CheckoutSources:
     def _describe_values(self) -> Iterator[tuple[str, VersionedFile, Digests, Digests]]:
         for read in self.reads.find_all():
             supplier = read.supplier
-            if supplier and not read.is_overridden:
+            if supplier and (not read.is_overridden or self.reads.is_exported(read)):
                 key = Setting(read.setting.owner, read.name)
                 edits = {key: supplier.committed.get(read.name, "")} if supplier.has_edit(read.name) else {}
                 yield read.kind, supplier.file, {key: supplier.current.get(read.name, "")}, edits

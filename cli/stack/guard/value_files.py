@@ -49,6 +49,9 @@ class ValueFile:
     def has_edit(self, name: str) -> bool:
         return self.current.get(name) != self.committed.get(name)
 
+    def read_version(self, commit: str) -> dict[str, str]:
+        return self._parse(self.file.read_version(commit))
+
     def read_history(self, commit: str) -> list[dict[str, str]]:
         """Return the versions that were committed after `commit`."""
         if commit not in self._histories:
@@ -116,6 +119,13 @@ class ValueReads:
             return True
         return bool(self._compose.env.get(read.name)) and (source == "shell" or read.supplier is None)
 
+    def is_exported(self, read: ValueRead) -> bool:
+        """Return whether the shell only repeats the value in the file, as it does with direnv or `set -a`."""
+        if read.kind != INTERPOLATION or self._compose.variables.layers.source_of(read.name) != "shell":
+            return False
+        digest = digest_text(self._compose.env.get(read.name, ""))
+        return read.supplier is not None and read.supplier.current.get(read.name) == digest
+
     def find_environment(self, service: str, other_names: Sequence[str] = ()) -> Iterator[ValueRead]:
         """Yield the variables of the service's env files and `other_names`. Its own `environment` outranks every file."""
         owner = f"services.{service}"
@@ -138,7 +148,8 @@ class ValueReads:
         for service in self._compose["services"]:
             yield from self.find_environment(service, environment_names)
         for owner, path in list_secret_files(self._project).items():
-            yield ValueRead(CONTENT, Setting(owner, CONTENT), CONTENT, [self._open(CONTENT, path)])
+            if self._files.at(path).exists:  # otherwise, the deploy fails if it needs the file
+                yield ValueRead(CONTENT, Setting(owner, CONTENT), CONTENT, [self._open(CONTENT, path)])
 
     def _open(self, kind: str, path: str) -> ValueFile:
         return self._opened.setdefault((kind, path), ValueFile(kind, self._files.at(path), self._compose.reader))

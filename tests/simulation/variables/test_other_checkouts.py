@@ -1,6 +1,8 @@
 """Tests that a clone cannot undo another checkout's uncommitted settings, and that ordinary scripts are not stopped."""
 
+import os
 import shutil
+from unittest.mock import patch
 
 import pytest
 
@@ -127,6 +129,56 @@ def test_edit_is_protected_after_a_deploy_without_files(team: Team, monkeypatch:
     assert "  services.web.environment.KEY\n" in team.clone().shoal(UP, 1)
 
 
+def test_edit_that_the_shell_exports_is_protected(team: Team) -> None:
+    team.repository.commit(compose() | {".env": "MODE=sample"})
+    team.laptop.write({".env": "MODE=hunter2"})
+    with patch.dict(os.environ, MODE="hunter2"):
+        team.laptop.shoal(UP)
+    assert "uncommitted edit of .env" in team.clone().shoal(UP, 1)
+
+
+def test_partial_deploy_ignores_the_secrets_and_volumes_of_other_services(team: Team) -> None:
+    web = "secrets: [key], volumes: ['data:/data']"
+    secrets = "secrets: {key: {file: key}}\n"
+    team.repository.commit(compose(web, secrets + "volumes: {data: {}}"))
+    edited = compose(web, secrets + "volumes: {data: {labels: [a=b]}}")
+    (team.laptop.directory / "compose.yaml").write_text(edited["compose.yaml"])
+    team.laptop.write({"key": "hunter2"})
+    team.laptop.shoal(UP)
+
+    clone = team.clone()
+    clone.shoal(f"{UP} api")
+    assert "  volumes.data.labels.a\n" in clone.shoal(f"{UP} web", 1)
+
+
+def test_missing_secret_file_is_an_invalid_project(team: Team) -> None:
+    team.repository.commit(compose("secrets: [key]", "secrets: {key: {file: key}}"))
+    team.laptop.write({"key": "hunter2"})
+    team.laptop.shoal(UP)
+    assert "cannot read" in team.clone().shoal(UP, 15)
+
+
+@pytest.mark.parametrize(("layout", "code"), [("env_file", 1), ("reference", 1), ("compose", 0)])
+def test_edit_that_an_earlier_release_deployed_is_reported(team: Team, layout: str, code: int) -> None:
+    with patch("cli.stack.request.with_sources", lambda _project, _sections, templates: templates):
+        team.deploy_edit(layout)
+    team.repository.git("commit", "--allow-empty", "-m", "later")
+    output = team.clone().shoal(UP, code)
+    assert "uncommitted changes" in output
+    assert output.count("  services.web.") == 1
+
+
+def test_commit_and_shell_replace_values_that_an_earlier_release_deployed(team: Team) -> None:
+    team.repository.commit(compose("env_file: .env") | {".env": "KEY=1\nMODE=app:${BUILD}"})
+    team.laptop.write({"build.log": ""})
+    with patch("cli.stack.request.with_sources", lambda _project, _sections, templates: templates):
+        team.laptop.shoal(UP)
+    team.repository.commit({".env": "KEY=2\nMODE=app:${BUILD}"})
+    with patch.dict(os.environ, BUILD="2"):
+        team.clone().shoal(UP)
+    assert team.laptop.environment() == {"KEY": "2", "MODE": "app:2"}
+
+
 def test_clone_cannot_restore_what_an_edit_removed(team: Team) -> None:
     team.repository.commit(compose("ports: ['81:80'], env_file: .env") | {".env": "DEBUG=1"})
     team.laptop.write({"compose.yaml": "services: {web: {image: app, env_file: .env}}", ".env": ""})
@@ -145,10 +197,24 @@ def test_commit_can_rename_and_delete_files_but_not_add_an_override(team: Team) 
     team.clone("second").shoal(UP)
     team.repository.git("rm", "compose.override.yml")
     team.repository.commit({})
-    team.laptop.shoal(UP)
+    assert "  services.web.user\n" in team.laptop.shoal(UP, 1)
+    team.clone("second").shoal(UP)
 
     team.repository.commit({OVERRIDE: "services: {web: {user: developer}}"})
     assert "  services.web.user\n" in team.laptop.shoal(UP, 1)
+
+
+@pytest.mark.parametrize("files", ["compose.yaml", "compose.yaml:other.yaml", f"compose.yaml:live.yaml:{OVERRIDE}"])
+def test_commit_cannot_drop_replicas_by_selecting_other_files(team: Team, files: str) -> None:
+    overrides = {
+        "live.yaml": "services: {web: {deploy: {replicas: 3}}}",
+        "other.yaml": "services: {web: {user: a}}",
+        OVERRIDE: "services: {web: {deploy: {replicas: 1}}}",
+    }
+    team.repository.commit(compose() | overrides | {".env": "COMPOSE_FILE=compose.yaml:live.yaml"})
+    team.laptop.shoal(UP)
+    team.repository.commit({".env": f"COMPOSE_FILE={files}"})
+    assert "  services.web.deploy.replicas\n" in team.clone().shoal(UP, 1)
 
 
 def test_default_env_file_cannot_replace_a_forgotten_one(team: Team) -> None:
