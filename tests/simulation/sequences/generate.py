@@ -110,6 +110,7 @@ class _Generator:
         self._has_proxy = is_virtual and seed % 6 == 5
         self._imports = is_virtual and seed % 11 in (1, 6)
         self._upgrades = is_virtual and seed % 11 in (2, 9)
+        self._uses_editor = is_virtual and seed % 13 in (8, 11)
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -139,6 +140,8 @@ class _Generator:
         self._extend(steps, weights, length - 2)
         if self._builds:
             steps.append(f"foreign-build {self._choose('run', 'run', 'create', 'no-build', 'up')}")
+        if self._uses_editor:
+            steps.append(f"dashboard-edit {self._choose(1, 2, 3)}")
         return [*steps, "heal", "down"]
 
     def _extend(self, steps: list[str], weights: dict[str, float], length: int) -> None:

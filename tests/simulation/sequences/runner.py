@@ -8,6 +8,7 @@ from common.model import Node, VolumePlacement
 from tests.simulation.sequences.build_steps import BuildSteps
 from tests.simulation.sequences.checkout_steps import CheckoutSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
+from tests.simulation.sequences.editor_steps import EditorSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.plan_steps import PlanSteps
@@ -18,7 +19,16 @@ from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import virtual_cluster
 
-STEP_GROUPS = (DirectSteps, PlanSteps, CheckoutSteps, BuildSteps, ImportSteps, ReferenceSteps, RotationSteps)
+STEP_GROUPS = (
+    DirectSteps,
+    PlanSteps,
+    CheckoutSteps,
+    BuildSteps,
+    EditorSteps,
+    ImportSteps,
+    ReferenceSteps,
+    RotationSteps,
+)
 MAX_OUTAGE = 30  # seconds for a stop-first update, including a move of its volume
 MAX_FAULTY_OUTAGE = 80  # the same with a slow start or a rollback
 FAILOVER_RISK_TIME = 20  # seconds without power after which a volume may fail over before its node has booted
