@@ -24,6 +24,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.repository import describe_missing_commit, find_project_id, has_commit
 from cli.stack.request import deploying_user
 from cli.stack.server_env import ServerEnvFiles
+from cli.stack.split_variables import find_split_variables
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 from common.fs.local_git import describe_unreadable_repository
 
@@ -67,6 +68,7 @@ def confirm_project_origin(node: DeployTargetNode, project: ComposeProject) -> N
     deployed = node.fetch_stack_summary(project.name)
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         differences = find_setting_differences(node.client, project, deployed)
+        differences += find_split_variables(project)
 
     prompt = not project.is_confirmed
     is_clone = _is_other_clone(project, deployed)
