@@ -55,14 +55,26 @@ def find_import_target(
 
 
 def is_stored_as_project_variables(target: ImportTarget, names: Collection[str], stored: StoredVariables) -> bool:
-    """Return whether the project variables already stand in for the file, so that another import has to update them."""
+    """Return whether the project variables already stand in for the file, so that another import has to update them.
+
+    Raises CliError if only common names suggest it, and the import could overwrite the values of other services.
+    """
     if stored.shared_with is None or target.name in ("", DOTENV) or variables_of_file(stored.values, target.name):
         return False
     if any(target.services.get(service) == 1 for service in stored.shared_with):
         return True
     if stored.shared_with and target.services and target.services.keys().isdisjoint(stored.shared_with):
         return False
-    return any(name in stored.values for name in names)
+
+    common = stored.values.keys() & names
+    others = {*stored.shared_with} - target.services.keys() if target.services else ()
+    reaches_others = any(common.intersection(stored.inherited_by(service)) for service in others)
+    if reaches_others or (common and not stored.shared_with):
+        raise CliError(
+            f"the stack's .env already has {', '.join(sorted(common))}, possibly from another file: "
+            f"pass `--as {target.name}` to store the file separately, or update the stack's .env with `shoal env import - < FILE`"
+        )
+    return bool(common)
 
 
 def _warn_if_unlisted(name: str, listed: Collection[str]) -> None:

@@ -118,9 +118,7 @@ class StoredVariables(NamedTuple):
     def inherited_by(self, service: str) -> Collection[str]:
         if self.inherited is None:
             return self.values
-        if service in self.inherited or self.shared_with is None:
-            return self.inherited.get(service, ())
-        return project_variables(self.values)
+        return self.inherited.get(service, ())
 
 
 def variable_key(file: str, name: str) -> str:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
 from common.compose.values import as_bool, as_key_value_map, as_labels, as_str, as_str_list
-from common.compose.variables import supply_env_file, variables_of_file
+from common.compose.variables import DOTENV, project_variables, supply_env_file, variables_of_file
 from common.composefile.dotenv import parse_dotenv, read_dotenv
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import MergedComposeFiles
@@ -91,6 +91,42 @@ def parse_env_file(
 
 
 def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
+    return _find_env_files(name, compose, find_inherited_names(name, compose))
+
+
+def find_inherited_names(service: str, compose: MergedComposeFiles) -> Collection[str]:
+    """Return the project variables that the service gets in place of a missing env file.
+
+    The managers know this for deployed services (manager/stacks/variable_scope.py). A new one gets those of the services whose files
+    it lists too, so that another file never receives them.
+    """
+    stored = compose.variables.stored
+    if stored.inherited is None or stored.shared_with is None or service in stored.inherited:
+        return stored.inherited_by(service)
+
+    files = _find_unstored_files(service, compose)
+    if not stored.shared_with:  # the stack had no revision at the upgrade
+        lacks_required_file = any(file.is_read and not os.path.exists(file.path) for file in files.values())
+        return project_variables(stored.values) if lacks_required_file else ()
+
+    peers = compose["services"].keys() & stored.shared_with
+    if not peers:  # they were renamed
+        return {name for peer in stored.shared_with for name in stored.inherited_by(peer)}
+
+    names: set[str] = set()
+    for peer in peers:
+        peer_files = _find_unstored_files(peer, compose)
+        if peer_files and peer_files.keys() <= files.keys():
+            names.update(stored.inherited_by(peer))
+    return names
+
+
+def _find_unstored_files(service: str, compose: MergedComposeFiles) -> dict[str, EnvFile]:
+    files = _find_env_files(service, compose, ())
+    return {file.name: file for file in files if not file.is_imported and file.name != DOTENV}
+
+
+def _find_env_files(name: str, compose: MergedComposeFiles, inherited: Collection[str]) -> Iterator[EnvFile]:
     where = f"services.{name}.env_file"
     stored = compose.variables.stored
     recorded = compose.variables.recorded_files.get(name, {})
@@ -107,7 +143,7 @@ def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
         is_required = as_bool(entry.get("required", True), f"{where}.required")
         file = written if written in recorded else env_file_name(path, compose.directory)
         is_imported = bool(variables_of_file(stored.values, file))
-        supplied = supply_env_file(stored.values, file, () if exists else stored.inherited_by(name))
+        supplied = supply_env_file(stored.values, file, () if exists else inherited)
         yield EnvFile(
             path,
             file,

@@ -9,7 +9,7 @@ from typing import Any
 from common.compose.names import EXTENSION_KEY
 from common.compose.variables import DOTENV, ENV_FILE_USE, PROJECT_TEMPLATE, SELECTION_VARIABLES
 from common.composefile.dotenv import find_dotenv_references
-from common.composefile.env_files import EnvFile, read_env_files
+from common.composefile.env_files import EnvFile, find_inherited_names, read_env_files
 from common.composefile.load import MergedComposeFiles
 from common.composefile.variable_uses import VariableUse, find_variable_uses
 
@@ -90,7 +90,7 @@ def _add_env_files(template: dict[str, Any], service: str, compose: MergedCompos
         for file, values in files
     ]
     can_inherit = any(not file.is_imported and file.name != DOTENV for file, _ in files)
-    template["Inherited"] = sorted(stored.inherited_by(service)) if can_inherit else []
+    template["Inherited"] = sorted(find_inherited_names(service, compose)) if can_inherit else []
 
 
 def _add_env_files_for_older_managers(

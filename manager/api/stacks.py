@@ -64,6 +64,7 @@ from manager.stacks.serving import describe_serving
 from manager.stacks.side_effects import with_side_effects
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.unused_variables import describe_unused_at_first_deploy
+from manager.stacks.variable_scope import record_shared_scope
 from manager.stacks.variables import read_variable_set, update_variables
 from manager.state import audit
 from manager.state.volumes import find_volume_placement
@@ -173,6 +174,9 @@ class StacksApi(Endpoints):
                 )
             planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
             planned = with_following_note(view, planned, "deploy", "push the same files")
+            if deployment.origin is None:
+                recording = record_shared_scope(view, name, self._context.vault)
+                planned = PlannedDeploy(planned.plan, [*planned.changes, *recording])
             return without_starting_services(view, planned) if deployment.no_start else planned
 
         if body.build_attempt and body.source:

@@ -1,7 +1,7 @@
 """Decides which services get a stack's project variables in place of a missing env file.
 
 Version 0.3.0 imported every file into the project variables, and its clients supply them for every missing file. Only a revision shows
-that a stack relies on this, so the scope is recorded with the variables before they change and before the revisions are deleted.
+that a stack relies on this, so the scope is recorded with the variables before they change and before that evidence is lost.
 """
 
 from __future__ import annotations
@@ -32,8 +32,6 @@ def find_scope_to_record(view: StoreView, record: StackVariables, vault: Vault) 
     """Return None for the variables of an earlier release while their stack is not deployed."""
     if not record.variables:
         return VariableScope()
-    if record.scope and record.scope.is_shared:
-        return record.scope
     stack = find_stack(view, record.spec.name)
     if stack is None or not stack.revisions:
         return record.scope
@@ -49,11 +47,17 @@ def record_variable_scope(view: StoreView, name: str, vault: Vault) -> list[Chan
     return [] if scope == record.scope else [PutObject(replace(record, scope=scope))]
 
 
+def record_shared_scope(view: StoreView, name: str, vault: Vault) -> list[Change]:
+    """Like record_variable_scope(), for a deploy without a checkout, whose revision may name no env files."""
+    is_shared = find_variable_scope(view, name, vault).is_shared
+    return record_variable_scope(view, name, vault) if is_shared else []
+
+
 def list_inherited_names(scope: VariableScope, service: str, shared: Collection[str]) -> list[str]:
     """Return those of the project variables that the service gets in place of a missing env file."""
-    if not scope.is_shared or service in scope.excluded:
+    if service not in scope.withheld:
         return []
-    return sorted({*shared} - {*scope.withheld.get(service, ())})
+    return sorted({*shared} - {*scope.withheld[service]})
 
 
 def with_current_scope(deployment: Deployment, scope: VariableScope, stored: Mapping[str, str]) -> Deployment:
@@ -72,15 +76,18 @@ def _find_record(view: StoreView, name: str) -> StackVariables | None:
 
 
 def _read_deployed_scope(stack: Stack, record: StackVariables, vault: Vault) -> VariableScope:
-    """Return the scope with which every service keeps exactly the variables that it has."""
+    """Add the services that the recorded scope lacks, so that each keeps exactly the variables that it has."""
     shared = {*project_variables({variable.key: "" for variable in record.variables})}
     templates = unseal_templates(stack, stack.current_revision, vault)
     if record.scope and not templates:  # `stack deploy` ignores stored variables
         return record.scope
 
-    withheld = {}
-    excluded = []
+    recorded = record.scope or VariableScope()
+    withheld = {**recorded.withheld}
+    excluded = [*recorded.excluded]
     for key in stack.current_revision.project.get("services", {}):
+        if key in withheld or key in excluded:
+            continue
         template = templates.get(f"services.{key}", VariableTemplate())
         supplied = shared.intersection(_list_supplied_names(stack, key, template, shared))
         if supplied:

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
-from tests.simulation.variables.checkout import STACK_PATH, Checkout
+from tests.simulation.variables.checkout import STACK_PATH, Checkout, older_manager
 from worker.api.projects.reading import read_compose_project
 
 
@@ -58,3 +58,13 @@ def test_variable_that_needs_the_checkout_is_still_refused_after_an_edit(
     laptop.shoal("up --wait")
     edit(clone, mem_limit="64m")
     assert "needs the project's files" in laptop.shoal("env set KEY=2 --apply", 1)
+
+
+def test_edit_keeps_the_scope_of_an_older_release(laptop: Checkout, clone: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, env_file: app.env}}"})
+    with older_manager():
+        laptop.shoal("env set KEY=1")
+        laptop.shoal("up --wait")
+    edit(clone, mem_limit="64m")
+    laptop.shoal("up --wait")
+    assert laptop.environment() == {"KEY": "1"}

@@ -1,9 +1,14 @@
 """Tests that stored variables keep their scope, and that users learn about those that miss their target."""
 
 import pytest
+from msgspec.structs import replace
 
+from common.model import StackVariables
+from manager.store.base import PutObject
 from tests.simulation.variables.checkout import Checkout, older_manager
 
+APP = "{image: app, env_file: app.env}"
+OPTIONAL = "{image: app, env_file: [{path: local.env, required: false}]}"
 PROJECT = {"compose.yaml": "services: {web: {image: app, env_file: app.env, environment: ['URL=${KEY:-sample}']}}"}
 
 
@@ -36,6 +41,69 @@ def test_shared_variables_reach_no_service_that_lacked_them(laptop: Checkout, cl
     laptop.shoal("env import mail.env")
     clone.shoal("up --wait")
     assert [*map(clone.environment, ("web", "pay", "mail"))] == [{"KEY": "web"}, {"CARD": "pay"}, {"KEY": "mail"}]
+
+
+def deploy_with_older_release(laptop: Checkout, services: str) -> None:
+    laptop.write({"compose.yaml": f"services: {{{services}}}"})
+    with older_manager():
+        laptop.shoal("env set KEY=1")
+        laptop.shoal("up --wait")
+
+
+def test_new_service_gets_shared_variables_only_for_the_same_file(laptop: Checkout) -> None:
+    deploy_with_older_release(laptop, f"web: {APP}")
+    laptop.shoal("env set KEY=2")
+    laptop.write({"compose.yaml": f"services: {{web: {APP}, mail: {{image: app, env_file: mail.env}}}}"})
+    assert "env import --as mail.env" in laptop.shoal("up -d", 15)
+
+    laptop.write({"compose.yaml": f"services: {{web: {APP}, jobs: {APP}, mail: {OPTIONAL}}}"})
+    for command in ("up --wait", "env set ADDED=1 --apply", "up --wait"):
+        laptop.shoal(command)
+        assert laptop.environment("mail") == {}
+        assert laptop.environment("jobs") == laptop.environment()
+    assert laptop.environment() == {"KEY": "2", "ADDED": "1"}
+
+
+def test_renamed_service_keeps_shared_variables(laptop: Checkout) -> None:
+    deploy_with_older_release(laptop, f"web: {OPTIONAL}")
+    laptop.write({"compose.yaml": f"services: {{site: {OPTIONAL}}}"})
+    laptop.shoal("up --wait")
+    assert laptop.environment("site") == {"KEY": "1"}
+
+
+def test_stack_that_was_down_at_the_upgrade_keeps_its_files_separate(laptop: Checkout) -> None:
+    pay = "{image: app, env_file: pay.env}"
+    laptop.write({"compose.yaml": f"services: {{web: {APP}, mail: {OPTIONAL}, pay: {pay}}}", "pay.env": "KEY=pay"})
+    laptop.shoal("env set KEY=1")
+    (record,) = laptop.cluster.world.view.all(StackVariables)
+    laptop.cluster.world.commit(PutObject(replace(record, scope=None)))
+
+    assert "--as pay.env" in laptop.shoal("env import pay.env", 1)
+    for command in ("up --wait", "env import pay.env", "up --wait"):
+        laptop.shoal(command)
+    assert [*map(laptop.environment, ("web", "mail", "pay"))] == [{"KEY": "1"}, {}, {"KEY": "pay"}]
+
+
+def test_added_file_overwrites_no_variable_of_another_service(laptop: Checkout) -> None:
+    deploy_with_older_release(laptop, f"web: {APP}, jobs: {APP}")
+    jobs = "{image: app, env_file: [app.env, jobs.env]}"
+    laptop.write({"compose.yaml": f"services: {{web: {APP}, jobs: {jobs}}}", "jobs.env": "KEY=jobs"})
+    assert "--as jobs.env" in laptop.shoal("env import jobs.env", 1)
+    laptop.shoal("env import --as jobs.env jobs.env")
+    laptop.shoal("up --wait")
+    assert [*map(laptop.environment, ("web", "jobs"))] == [{"KEY": "1"}, {"KEY": "jobs"}]
+
+
+@pytest.mark.parametrize("file", [".env", "app.env"])
+def test_outdated_named_env_file_cannot_split_a_password(laptop: Checkout, file: str) -> None:
+    up = f"up --wait --env-file {file}"
+    laptop.write({"compose.yaml": PROJECT["compose.yaml"].replace("app.env", file), file: "KEY=1"})
+    for command in (f"env import {file}", up, "env set KEY=2"):
+        laptop.shoal(command)
+    assert "KEY would have two values" in laptop.shoal(up, 1)
+    laptop.write({file: "KEY=2"})
+    laptop.shoal(up)
+    assert laptop.environment() == {"KEY": "2", "URL": "2"}
 
 
 @pytest.mark.parametrize("remedy", ["env set .env:KEY=hunter2", "env set KEY=sample", "up -d --yes"])
