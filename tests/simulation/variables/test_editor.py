@@ -7,6 +7,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
+from common.errors import InvalidArgument
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, older_manager
 from worker.api.projects.reading import read_compose_project
 
@@ -68,3 +69,15 @@ def test_edit_keeps_the_scope_of_an_older_release(laptop: Checkout, clone: Check
     edit(clone, mem_limit="64m")
     laptop.shoal("up --wait")
     assert laptop.environment() == {"KEY": "1"}
+
+
+@pytest.mark.parametrize("file", [".env", "app.env"])
+def test_edit_cannot_apply_half_of_a_rotation(laptop: Checkout, clone: Checkout, file: str) -> None:
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, user: $KEY, env_file: {file}}}}}"})
+    laptop.write({file: "KEY=1\nURL=db://$KEY"})
+    laptop.shoal(f"up --wait --env-file {file}")
+    laptop.shoal(f"env import {file}")
+    edit(clone, mem_limit="64m")
+    laptop.shoal("env set KEY=2")
+    with pytest.raises(InvalidArgument, match="KEY has changed"):
+        edit(clone, mem_limit="96m")

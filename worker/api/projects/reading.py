@@ -90,6 +90,7 @@ def _build_templates(
 ) -> dict[str, VariableTemplate]:
     """Return the project's templates, with what only the edited revision `base` knows."""
     templates = msgspec.convert(build_variable_templates(compose), dict[str, VariableTemplate])
+    _check_no_variable_split(templates, base)
     for where, original in base.templates.items():
         section, _, key = where.partition(".")
         if where in templates or key in compose.sections.get(section, {}):
@@ -98,6 +99,19 @@ def _build_templates(
             )
             templates[where] = msgspec.structs.replace(template, untracked=original.untracked and where in kept)
     return templates
+
+
+def _check_no_variable_split(templates: Mapping[str, VariableTemplate], base: EditableRevision) -> None:
+    """Raise InvalidArgument if a stored change would reach an `env_file`, while `${NAME}` keeps the value from the checkout."""
+    kept = {pair for template in templates.values() for pair in template.values.items() - template.stored.items()}
+    current = {file.name: file.stored for template in templates.values() for file in template.files}
+    for file in (file for template in base.templates.values() for file in template.files):
+        for name, value in ((file.local or {}) | file.stored).items():
+            if (name, value) in kept and current.get(file.name, {}).get(name, value) != value:
+                raise InvalidArgument(
+                    f"{name} has changed in the stored {file.name}, but ${{{name}}} needs the project's files to follow: "
+                    "deploy with `shoal up` or `shoal stack sync`, then edit that revision"
+                )
 
 
 def _find_kept_contents(compose: MergedComposeFiles, deployed: Collection[str]) -> list[str]:
