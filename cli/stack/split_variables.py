@@ -19,7 +19,7 @@ def find_split_variables(project: ComposeProject) -> list[CheckoutDifference]:
         return []
 
     used = {name for use in find_variable_uses(compose) for name in use.names} - layers.shell.keys()
-    suppliers = {}
+    suppliers: dict[str, str] = {}
     for path, provided in compose.variables.files.items():
         suppliers |= dict.fromkeys(used.intersection(provided), env_file_name(path, compose.directory))
     files = (file for service in compose["services"] for file in find_env_files(service, compose))
