@@ -17,8 +17,8 @@ from tests.released.freeze import COMMITS, DIRECTORY, PROJECT
 
 _TESTS = "tests/*/test_manual*.py"
 _PAGE_DIRECTORIES = {"README.md": ".", "tutorial.md": "docs"}
-# The first checks the manual's text. The second has a listed exception, and already runs in CI.
-_SELECTION = "not test_every_ and not test_ci_guide"
+# The first checks the manual's text. The others have listed exceptions, and already run in CI.
+_SELECTION = "not test_every_ and not test_ci_guide and not test_update_guide"
 
 
 def _write_clone(version: str, clone: Path) -> None:

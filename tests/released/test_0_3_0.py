@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -45,7 +46,8 @@ def follow_deploy(node: Node) -> None:
 
 
 def follow_update(node: Node) -> None:
-    with node.open_guide("update") as reader:
+    with ExitStack() as cleanup, node.open_guide("update") as reader:
+        cleanup.callback(reader.run, "shoal down -p shop")  # a listed exception ends the guide early
         assert "version 1" in reader.run_through("VERSION=1 shoal up")
         assert "3 tasks will restart: environment.VERSION" in reader.run_through("shoal plan")
         assert "version 2" in reader.run_through("VERSION=2 shoal up")
