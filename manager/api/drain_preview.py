@@ -12,6 +12,7 @@ from manager.loops.volume_moves import choose_volume_move_target, promote_replic
 from manager.scheduling.scheduler.replicas import can_host_volumes
 from manager.stacks.overlay_view import UncommittedChangesView
 from manager.state.colocation import colocated_volumes
+from manager.state.volume_lineage import describe_placement_conflict
 from manager.store.base import StoreView
 
 
@@ -38,7 +39,7 @@ class DrainPreview:
     def _find_moves(self, node: Node) -> list[tuple[VolumePlacement, str]]:
         moves = []
         for placement in self.view.find(VolumePlacement, "primary", node.id):
-            if placement.retired or placement.pending_removal:
+            if placement.retired or placement.pending_removal or describe_placement_conflict(self.view, placement):
                 continue
             target_id = choose_volume_move_target(self.view, colocated_volumes(self.view, placement))
             if can_host_volumes(self.view.get(Node, target_id)):

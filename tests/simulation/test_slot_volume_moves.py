@@ -7,6 +7,7 @@ from common.model import Node, ServiceSpec, VolumePlacement
 from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
 from manager.api.drain_preview import DrainPreview
+from manager.stacks.overlay_view import UncommittedChangesView
 from manager.state.node_data import describe_data_lost_with_node
 from manager.state.standby import describe_move_image_wait
 from manager.state.volumes import find_volume_placement
@@ -208,3 +209,12 @@ def test_drain_preview_reports_a_host_path() -> None:
     moved, (warning,) = preview_drain(volume, [volume.source])
     assert not moved
     assert "host path /srv/db" in warning
+
+
+def test_drain_preview_does_not_move_an_unverified_volume() -> None:
+    volume = SlotVolume(volume_service_spec())
+    named = SimulatedVolume(volume.cluster)
+    named.run_round()
+    view = UncommittedChangesView(volume.cluster.view)
+    view.put(replace(find_volume_placement(view, named.name), unverified=True))
+    assert named.name not in DrainPreview(view, [view.get(Node, volume.source)]).moved_volumes
