@@ -37,4 +37,8 @@ released_shoal() { PYTHONPATH=$RELEASED command shoal "$@"; }
 expect() { [ "$1" = "$2" ] || { echo "expected '$1', got '$2'"; exit 1; }; }
 
 # expect_inside EXPECTED WORDS [STACK]: expands the words in the service `web`.
-expect_inside() { expect "$1" "$(shoal exec "${3:-$STACK}_web" sh -c "echo $2")"; }
+expect_inside() {
+    local actual
+    actual=$(shoal exec "${3:-$STACK}_web" sh -c "echo $2")
+    expect "$1" "$actual"
+}
