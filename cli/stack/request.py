@@ -80,7 +80,7 @@ def build_deployment(
         "Directory": project.files.directory,
         "ProjectID": find_project_id(project),
         "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
-        "Dependencies": [name for name in project.only if name not in project.options.services],
+        "Dependencies": [name for name in selected if name not in project.options.services],
         "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),

@@ -115,7 +115,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `keep_contents`: the keys of the secrets and configs that keep their data from the current revision.
     - `author`: the deploying USER@HOST.
     - `only`: the services to deploy. Other services, and objects that these do not use, stay unchanged.
-    - `dependencies`: the services in `only` that the command does not name.
+    - `dependencies`: the selected services that the command does not name.
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
     - `legacy_services`: the services as earlier releases normalized the same files, used to detect unchanged files.
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.

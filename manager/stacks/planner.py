@@ -160,6 +160,8 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
     if len(prepared.deployment.only) != 1 or (key := prepared.deployment.only[0]) not in prepared.services:
         raise InvalidArgument("a one-off command requires exactly one service of the project in Only")
     prepared = restrict_to_selected_services(keep_services_with_bind_mounts(view, prepared))
+    # A one-off command has to name its service, so that is no request for a newer release than its server has.
+    prepared = prepared._replace(deployment=replace(prepared.deployment, dependencies=[key]))
     prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(
         deployment=replace(prepared.deployment, keep_networks=True),

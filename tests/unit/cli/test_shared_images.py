@@ -98,3 +98,8 @@ def test_watch_rebuild_updates_selected_consumers(
     (body,) = bodies
     assert body["Only"] == updated
     assert [deployed_image(body, name) for name in updated] == [BUILT_IMAGE] * len(updated)
+
+
+def test_whole_deploy_names_no_service() -> None:
+    """--no-recreate narrows the request afterward, which must not let the missing services follow a kept tag."""
+    assert build_and_deploy(make_project({}, "kong"))["Dependencies"] == ["web", "worker"]

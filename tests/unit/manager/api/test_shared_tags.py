@@ -10,7 +10,9 @@ from tests.harness.api_requests import STACKS
 from tests.unit.manager.api.api import Api
 
 
-async def deploy(manager: Api, image: str, release: str, jobs: str = "migrate", **fields: Any) -> dict[str, str]:
+async def deploy(
+    manager: Api, image: str, release: str, jobs: str = "migrate", action: str = "", **fields: Any
+) -> dict[str, str]:
     """Deploy a server with data and its jobs, and return the release of each service."""
     base = {"image": image, "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}
     server = {**base, "volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
@@ -21,7 +23,7 @@ async def deploy(manager: Api, image: str, release: str, jobs: str = "migrate", 
         "ResolvedTags": dict.fromkeys(services, "1970-01-01T00:00:00Z"),
         "MovedTags": "keep official",
     }
-    await manager.post(f"{STACKS}/shop", body | fields)
+    await manager.post(f"{STACKS}/shop{action}", body | fields)
     specs = (service.spec for service in manager.store.view().all(Service))
     return {spec.name.removeprefix("shop_"): spec.task_template.container_spec.image[-1] for spec in specs}
 
@@ -49,3 +51,10 @@ async def test_new_job_joins_the_kept_release_and_one_with_another_digest_does_n
     await deploy(manager, "kong", "1")
     await deploy(manager, "kong", "2", Only=["migrate"])
     assert await deploy(manager, "kong", "3", "migrate seed") == {"app": "1", "migrate": "3", "seed": "1"}
+
+
+@pytest.mark.parametrize(("policy", "release"), [("keep official", "1"), ("follow", "2")])
+async def test_one_off_stays_on_the_kept_release_until_a_pull(manager: Api, policy: str, release: str) -> None:
+    await deploy(manager, "kong", "1")
+    releases = await deploy(manager, "kong", "2", action="/run", Only=["migrate"], MovedTags=policy)
+    assert [value for name, value in releases.items() if "-run-" in name] == [release]
