@@ -1,14 +1,17 @@
 """Digests the code of a service that runs a published image. Only a change to that code replaces the image with a build.
 
-Code is the Dockerfile and the files that it uses. Build settings, Git's metadata, and compose, env, secret and config files are not.
+Code is the Dockerfile and the files that it uses. Build settings, Git's metadata, mounted paths, and compose, env, secret and config
+files are not.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 from collections.abc import Collection, Iterator, Mapping
 from fnmatch import fnmatchcase
+from pathlib import Path
 
 from cli.api.errors import CliError
 from cli.build.directory import BuildContextDirectory
@@ -18,6 +21,7 @@ from cli.compose.find import ComposeProject
 from cli.stack.build_config import ServiceImageBuild
 from cli.stack.checkout_digest import describe_entry, select_entries
 from common.compose.build_contexts import is_local_build_context
+from common.composefile.bind_mounts import project_bind_sources
 from common.composefile.contents import SECTIONS
 from common.composefile.env_files import find_env_files
 
@@ -25,15 +29,45 @@ from common.composefile.env_files import find_env_files
 _SETTINGS_NAMES = ("*.env", ".env.*", "compose.*ml", "docker-compose.*ml")
 
 
-def digest_code(project: ComposeProject, builds: Mapping[str, ServiceImageBuild], name: str) -> str:
-    """Return the digest, or "" if a file cannot be read. Raises CliError for an invalid compose file."""
-    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        settings = {*map(os.path.realpath, _list_settings_files(project))}
+def record_code(project: ComposeProject, builds: Mapping[str, ServiceImageBuild], name: str) -> str:
+    """Return the digest and the project paths that it omits, or "" if a file cannot be read. Raises CliError."""
+    settings = _find_settings(project, name)
+    digest = _digest_code(builds, name, settings)
+    root = Path(project.compose.directory).resolve()
+    omitted = sorted(path.relative_to(root).as_posix() for path in map(Path, settings) if path.is_relative_to(root))
+    return json.dumps([digest, *omitted]) if digest else ""
+
+
+def matches_code(project: ComposeProject, builds: Mapping[str, ServiceImageBuild], name: str, record: str) -> bool:
+    """Return whether the code is the recorded one. Raises CliError."""
+    digest, *omitted = json.loads(record)
+    recorded = {os.path.realpath(os.path.join(project.compose.directory, path)) for path in omitted}
+
+    # A file that has become a setting is either new, or part of the recorded digest.
+    candidates = (recorded | _find_settings(project, name), recorded)
+    return any(_digest_code(builds, name, settings) == digest for settings in candidates)
+
+
+def _digest_code(builds: Mapping[str, ServiceImageBuild], name: str, settings: Collection[str]) -> str:
     try:
         parts = [*_describe_build(builds, name, settings)]
     except (CliError, OSError):
         return ""
     return hashlib.sha256(ascii(parts).encode()).hexdigest()
+
+
+def _find_settings(project: ComposeProject, name: str) -> set[str]:
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        paths = [*_list_settings_files(project), *_list_mounted_paths(project, name)]
+    return {*map(os.path.realpath, paths)}
+
+
+def _list_mounted_paths(project: ComposeProject, name: str) -> Iterator[str]:
+    """Omit the directories of other services, because a proxy or a test runner can mount this service's code."""
+    compose = project.compose
+    for service in compose["services"]:
+        paths = map(compose.resolve_path, project_bind_sources(service, compose))
+        yield from (path for path in paths if service == name or os.path.isfile(path))
 
 
 def _list_settings_files(project: ComposeProject) -> Iterator[str]:
@@ -70,9 +104,14 @@ def _describe_files(
     directory: BuildContextDirectory, patterns: Collection[str], settings: Collection[str]
 ) -> Iterator[tuple[str, str]]:
     """Omit directories, because a clone lacks those that hold only untracked settings."""
-    entries = [*directory.walk(lambda name: os.path.basename(name) != ".git")] if patterns else []
+
+    def can_be_code(name: str) -> bool:
+        path = os.path.realpath(os.path.join(directory.root, name))
+        return os.path.basename(name) != ".git" and path not in settings
+
+    entries = [*directory.walk(can_be_code)] if patterns else []
     for path, name in select_entries(entries, patterns):
         has_settings_name = any(fnmatchcase(os.path.basename(name), pattern) for pattern in _SETTINGS_NAMES)
         is_directory = os.path.isdir(path) and not os.path.islink(path)
-        if not (has_settings_name or is_directory or os.path.realpath(path) in settings):
+        if not (has_settings_name or is_directory):
             yield name, describe_entry(path)

@@ -22,7 +22,7 @@ from cli.stack.build_config import plan_builds
 from cli.stack.build_flags import BuildFlags
 from cli.stack.build_inputs import BuildInputs
 from cli.stack.build_records import BuildRecords
-from cli.stack.code_digest import digest_code
+from cli.stack.code_digest import matches_code, record_code
 from cli.stack.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.images import (
@@ -85,7 +85,7 @@ def prepare_project_images(
     lines.finish()
 
     inputs = {name: selection.record_inputs(name) for name in selection.builds}
-    inputs |= {code_input_key(name): digest_code(project, selection.builds, name) for name in selection.published}
+    inputs |= {code_input_key(name): record_code(project, selection.builds, name) for name in selection.published}
     return ProjectImages(built, inputs)
 
 
@@ -296,7 +296,7 @@ class _ImageSelection:
         if not self._have_inputs_changed(name):
             return False
         if recorded := self._find_deployed(name).code:
-            return recorded != digest_code(self._project, self.builds, name)
+            return not matches_code(self._project, self.builds, name, recorded)
 
         # Releases up to 0.4.0 recorded only the inputs, which include every unused file if a path has a variable.
         build = self.builds[name]

@@ -3,6 +3,7 @@
 import pytest
 
 from cli.stack import image_sources
+from cli.stack.node import DeployTargetNode
 from manager.stacks import revisions
 from tests.simulation.variables.checkout import Checkout
 
@@ -53,3 +54,22 @@ def test_revision_of_an_earlier_release(
     monkeypatch.setattr(revisions, "build_input_keys", list)
     assert not is_built_after(laptop, files(instructions))
     assert is_built_after(laptop, {file: "MAIL=smtp"}) == is_built
+
+
+def test_declaring_or_dropping_a_settings_file_keeps_the_image(laptop: Checkout) -> None:
+    assert not is_built_after(laptop, files("COPY . /") | {"existing.cfg": "A=1"})
+    assert not is_built_after(laptop, {"compose.yaml": COMPOSE.replace("mail.cfg", "existing.cfg")})
+    assert not is_built_after(laptop, {"compose.yaml": COMPOSE.replace("mail.cfg", "new.cfg"), "new.cfg": "B=1"})
+
+
+def test_mounted_settings_are_not_code(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(DeployTargetNode, "receives_project_paths", lambda *_: False)
+    compose = COMPOSE.replace("build: .", "build: ., volumes: ['./conf:/conf:ro']")
+    compose = compose.replace("image: db", "image: db, volumes: ['./db.conf:/db.conf:ro', './src:/src:ro']")
+    for name in ("conf", "src"):
+        (laptop.directory / name).mkdir()
+    laptop.write(files("COPY . /"))
+
+    assert not is_built_after(laptop, {"compose.yaml": compose, "conf/app": "1", "db.conf": "1", "src/main": "1"})
+    assert not is_built_after(laptop, {"conf/app": "2", "db.conf": "2"})
+    assert is_built_after(laptop, {"src/main": "2"})
