@@ -111,7 +111,7 @@ def _split_path_volumes(project: Sections) -> tuple[Sections, dict[str, dict[str
     options = {}
     for _, mount in service_mounts(project):
         if PATH_KEY in mount and mount["source"] in volumes:
-            options[mount.get(MOVED_TO_KEY, mount[PATH_KEY])] = volumes.pop(mount["source"]).get(EXTENSION_KEY, {})
+            options[_project_path(mount)] = volumes.pop(mount["source"]).get(EXTENSION_KEY, {})
     return {**project, "volumes": volumes}, options
 
 
@@ -138,7 +138,7 @@ def _describe_mount(project: Sections, mount: Any, directory: str) -> object:
         return mount
     if PATH_KEY in mount:
         _, _, below = mount.get("volume", {}).get("subpath", "").partition("/")
-        path = posixpath.join(mount.get(MOVED_TO_KEY, mount[PATH_KEY]), below)
+        path = posixpath.join(_project_path(mount), below)
     else:
         source = f"{host_source(project, mount)}/".replace("\\", "/")
         prefix = f"{directory}/".replace("\\", "/")
@@ -146,3 +146,7 @@ def _describe_mount(project: Sections, mount: Any, directory: str) -> object:
             return mount
         path = source.removeprefix(prefix)
     return posixpath.normpath(path), mount.get("target"), bool(mount.get("read_only"))
+
+
+def _project_path(mount: Mapping[str, Any]) -> str:
+    return str(mount.get(MOVED_TO_KEY, mount[PATH_KEY]))
