@@ -24,7 +24,7 @@ from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
 from manager.state.specs import is_trying_rotated_values
 from manager.state.stable_version import (
-    has_running_task_of,
+    has_working_task_of,
     is_unproven,
     rollback_spec,
     with_restored_version,
@@ -65,7 +65,7 @@ def roll_back_service(
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
     If one of those cannot return, the files are restored only for a service that serves requests.
     `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
-    the fallback until the rollback completes. After a `failure`, a target that still has a running task is restored exactly.
+    the fallback until the rollback completes. After a `failure`, a target that still has a working task is restored exactly.
     """
     return _RollbackPlanner(view, service, failure, keep_values).plan()
 
@@ -103,7 +103,7 @@ class _RollbackPlanner:
         if target is None:
             raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
         rotated = self._with_rotated_values(service, target)
-        if rotated != target and self._failure and has_running_task_of(self._view, service, target):
+        if rotated != target and self._failure and has_working_task_of(self._view, service, target):
             rotated = target  # the earlier code could pass its checks with newer values that it cannot use
             cause = cause._replace(message=cause.message + _VALUES_NOT_APPLIED)
 

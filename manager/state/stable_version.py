@@ -20,6 +20,7 @@ from common.model.service import UpdateFallback
 from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_canary_state
 from manager.state.dependencies import is_awaited_to_complete
+from manager.state.health import STABLE_UPTIME
 from manager.state.policy import service_policy
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import awaits_dependencies, desired_replicas, is_job, is_on_lost_node, should_task_run
@@ -102,13 +103,21 @@ def rollback_spec(service: Service) -> ServiceSpec | None:
     return replace(service.previous_spec, mode=service.spec.mode)
 
 
-def has_running_task_of(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
-    """Return whether a task runs the service's earlier `spec`, and has not been told to stop."""
+def has_working_task_of(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
+    """Return whether a working task runs the service's earlier `spec`, and has not been told to stop."""
     live = filter(should_task_run, view.find(Task, "service", service.id))
-    running = (task for task in live if task.status.state is TaskState.RUNNING and not is_on_lost_node(view, task))
-    versions = {task.spec_version.index for task in running}
+    versions = {task.spec_version.index for task in live if _is_working(view, task)}
     templates = (without_placement(task_template_at_version(service, version)) for version in versions)
     return any(is_same_task_template(each, without_placement(spec.task_template)) for each in templates)
+
+
+def _is_working(view: StoreView, task: Task) -> bool:
+    """Return whether the task runs, and is neither unhealthy nor in a crash loop, as it may be with a revoked password."""
+    status = task.status
+    if status.state is not TaskState.RUNNING or not status.healthy or is_on_lost_node(view, task):
+        return False
+    uptime = view.now - (status.up_since or status.timestamp)
+    return task.consecutive_restarts <= 1 or uptime >= STABLE_UPTIME
 
 
 def _find_approved_version(view: StoreView, service: Service) -> int | None:

@@ -4,7 +4,11 @@ import json
 
 import pytest
 
-from tests.simulation.variables.checkout import Checkout
+from common.model import Task, TaskState
+from common.reasons import Reason
+from manager.state.specs import task_spec
+from tests.simulation.variables.checkout import AnyProjectWorld, Checkout
+from tests.simulation.worker import Behavior, Fault
 
 
 def running_site(laptop: Checkout) -> list[str]:
@@ -54,3 +58,37 @@ def test_site_and_worker_that_both_crash_are_rolled_back_promptly(laptop: Checko
     laptop.cluster.wait(15)
     assert [laptop.service(name)["UpdateStatus"]["State"] for name in ("web", "jobs")] == ["rollback_completed"] * 2
     assert laptop.cluster.now() - started_at < 60
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault(TaskState.RUNNING, 1, TaskState.RUNNING, "it is unhealthy", Reason.UNHEALTHY),
+        Fault(TaskState.RUNNING, 8, error="exit 1", reason=Reason.NONZERO_EXIT),
+    ],
+    ids=["unhealthy", "crashing"],
+)
+def test_task_that_a_rotation_has_broken_gets_the_current_values(
+    laptop: Checkout, monkeypatch: pytest.MonkeyPatch, fault: Fault
+) -> None:
+    def release(tag: str, password: str, code: int) -> None:
+        web = {"image": f"app:{tag}", "restart": "always", "ports": ["80:80"], "environment": ["PASSWORD"]}
+        laptop.write({"compose.yaml": f"services: {json.dumps({'web': web})}"})
+        laptop.shoal(f"env set PASSWORD={password}")
+        laptop.shoal("up --wait", code)
+
+    def reject_old_password(task: Task) -> Behavior:
+        behavior = AnyProjectWorld.behavior(world, task)
+        is_rejected = "PASSWORD=old" in task_spec(world.view, task).container_spec.env
+        return behavior._replace(fault=fault) if is_rejected else behavior
+
+    world = laptop.cluster.world
+    release("1", "old", 0)
+    monkeypatch.setattr(world, "behavior", reject_old_password)
+    world.kill(*world.running_tasks.values())
+    laptop.cluster.wait(11)  # until the crashing one has been restarted again
+
+    release("crash", "new", 1)
+    laptop.cluster.wait(60)
+    assert (laptop.container()["Image"], laptop.environment()["PASSWORD"]) == ("app:1", "new")
+    assert [task.status.healthy for task in world.running_tasks.values()] == [True]
