@@ -45,6 +45,11 @@ class FailingTask:
         self.paths.append(path)
         if "expect:" in words:
             writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        if path == "/reject":
+            writer.write(b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n")
+            if "close" not in words:
+                await reader.read()
+            return False
         if "content-length:" in words and path != "/reset":
             await reader.readexactly(int(words[words.index("content-length:") + 1]))
 
@@ -117,6 +122,13 @@ async def test_interrupted_upload_runs_once(testbed: ProxyTestbed, task: Failing
     assert await logged_errors(testbed, 1) == [(502, CLOSED)]
 
 
+async def test_rejected_upload_runs_once_and_gets_its_response(testbed: ProxyTestbed, task: FailingTask) -> None:
+    upload = testbed.directory / "upload"
+    upload.write_bytes(bytes(300_000))
+    assert await send("--http1.1", *("/", f"/reject -T{upload}") * 10) == [200, 413] * 10
+    assert task.paths.count("/reject") == 10
+
+
 @each_http_version
 async def test_safe_request_is_retried_by_the_proxy_only(
     testbed: ProxyTestbed, task: FailingTask, version: str
@@ -172,8 +184,8 @@ async def test_error_has_the_routes_page_and_headers(testbed: ProxyTestbed) -> N
     assert (response.status, response.body, response.headers["x-shop"]) == (502, "Sorry", "yes")
 
 
-def service_with_standby(new_address: str) -> ServiceEndpoint:
-    endpoint = service("shop", WebRoute(host=HOST), tasks=("127.0.1.1", new_address))
+def service_with_standby(new_address: str, *, sticky: bool = False) -> ServiceEndpoint:
+    endpoint = service("shop", WebRoute(host=HOST, sticky=sticky), tasks=("127.0.1.1", new_address))
     old, new = endpoint.backends
     return replace(endpoint, backends=[old, replace(new, preferred=True)])
 
@@ -195,3 +207,15 @@ async def test_standby_receives_only_retries(testbed: ProxyTestbed, task: Failin
     assert await send(version, *["/"] * 6) == [200] * 6
     assert 0 < len(task.paths) < 6
     assert testbed.proxy.processes.pid == pid
+
+
+async def test_standby_keeps_its_sticky_sessions(testbed: ProxyTestbed, task: FailingTask) -> None:
+    await testbed.set_services(service("shop", WebRoute(host=HOST, sticky=True)))
+    response = await testbed.get(f"https://{HOST}/")
+    cookie = response.headers["set-cookie"].partition(";")[0]
+
+    await testbed.set_services(service_with_standby(TASK_ADDRESS, sticky=True))
+    assert await send("--http2", *[f"/ -b{cookie}"] * 4) == [200] * 4
+    assert task.paths == []
+    assert await send("--http2", *["/"] * 4) == [200] * 4
+    assert task.paths == ["/"] * 4

@@ -22,6 +22,7 @@ from worker.proxy.version import HAProxyVersion
 
 _DISABLED_SERVER = "0.0.0.0:1 disabled"
 _IS_HTTPS = "{ var(txn.scheme) -m str https }"
+_STICKY_COOKIE = "shoal"
 _HSTS_MAX_AGE = 365 * 86400  # seconds
 _COMPRESSIBLE_TYPES = (
     "text/html text/plain text/css text/xml text/javascript application/javascript application/json application/xml "
@@ -168,7 +169,7 @@ def _transport_rules(route: WebRoute) -> Iterator[str]:
         yield from _UNCOMPRESSED_STREAM_RULES
     if route.sticky:
         secure = " secure" if route.tls == "" else ""
-        yield f"  cookie shoal insert indirect nocache httponly{secure} dynamic attr SameSite=Lax"
+        yield f"  cookie {_STICKY_COOKIE} insert indirect nocache httponly{secure} dynamic attr SameSite=Lax"
         yield f"  dynamic-cookie-key {quoting.quote_haproxy_word(route.host_path)}"
 
 
@@ -190,15 +191,22 @@ def _server_lines(
     plan: ProxyConfigPlan, site: ProxySite, servers: Mapping[tuple[str, str], HAProxyServerSlot]
 ) -> Iterator[str]:
     options = {pool.service_id: _server_options(pool, plan.haproxy_version) for pool in site.pools}
-    # Unlike backup servers, the other servers receive retries without the preferred one being marked down.
-    preferred = f"str({site.name}),map_str({PREFERRED_SERVERS_MAP})"
-    yield f"  use-server %[{preferred}] if {{ {preferred} -m found }}"
+    yield _preferred_server_rule(site)
     for source in plan.sources[:1]:
         yield f"  source {source}"
     for name in plan.servers.get(site.name, ()):
         server = servers.get((site.name, name), FREE_SLOT)
         target = f"{server.target} weight {server.weight}" if server.target else _DISABLED_SERVER
         yield f"  server {name} {target}{options[_service_id(name)]}"
+
+
+def _preferred_server_rule(site: ProxySite) -> str:
+    """Return the rule for a request's first attempt. Unlike backup servers, the others receive retries while this one is up."""
+    preferred = f"str({site.name}),map_str({PREFERRED_SERVERS_MAP})"
+    condition = f"{{ {preferred} -m found }}"
+    if site.route.sticky:
+        condition += f" !{{ req.cook({_STICKY_COOKIE}) -m found }}"  # HAProxy evaluates the rule before the cookie
+    return f"  use-server %[{preferred}] if {condition}"
 
 
 def _service_id(server: str) -> str:

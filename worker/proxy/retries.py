@@ -22,6 +22,7 @@ _POOL_NAME_VERSION = HAProxyVersion(3, 0)  # earlier versions use the SNI as the
 # The name starts with a null byte, so that TLS ignores it if it is appended to an SNI.
 _REQUIRE_NEW_CONNECTION = "set-var(txn.pool) uuid,regsub(^,%00),url_dec"
 _MARK_LAST_ATTEMPT = "set-var(txn.last_attempt_at) date(0,ms)"
+_MAX_SMALL_BODY_SIZE = 16384  # bytes; one TLS record
 _HTTP2_PROTOCOL_OPTIONS = {"h2c": "proto h2", "https": "ssl verify none alpn h2,http/1.1"}
 _MAX_IDLE_HTTP2_CONNECTIONS = 64  # per task; HTTP/2 has no "Connection: close", so used connections stay in the pool
 
@@ -44,7 +45,11 @@ def _new_connection_rules(route: WebRoute) -> Iterator[str]:
     if route.protocol in _HTTP2_PROTOCOL_OPTIONS:
         condition += " !{ req.hdr(content-type),field(1,+;) -m str application/grpc }"
     yield f"  http-request {_REQUIRE_NEW_CONNECTION} if {condition}"
-    yield "  http-request set-header Connection close if { var(txn.pool) -m found } !{ req.hdr(upgrade) -m found }"
+
+    # Closing leaves the pool to reusable connections. But a task that rejects an upload would close without reading the rest,
+    # and the reset can make HAProxy discard the response.
+    can_close = f"{{ req.hdr_val(content-length) le {_MAX_SMALL_BODY_SIZE} }} !{{ req.hdr(upgrade) -m found }}"
+    yield f"  http-request set-header Connection close if {{ var(txn.pool) -m found }} {can_close}"
 
 
 def _no_response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
