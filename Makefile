@@ -168,8 +168,10 @@ test-debian:
 # Runs the proxy's tests with Debian 13's HAProxy instead of the installed one.
 test-haproxy:
 	@packaging/setup vms
+	@packaging/setup browser
+	$(PYTEST) tests/release/browser
 	$(PY) -m tests.release.distributions.haproxy .venv/haproxy
-	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
+	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/release/browser tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \
 	    $(patsubst %,tests/integration/test_web%.py,_access _lifecycle _log _retries _settings _transparency) tests/integration/test_web.py
 
 # Runs random user commands on fresh seeds, in virtual time and in the lab.
