@@ -1,66 +1,22 @@
 """Tests which requests the real HAProxy repeats when a task fails, and what the client and the log receive."""
 
 import asyncio
-import json
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from common.model import WebRoute
-from common.protocol.wire import ServiceEndpoint, WebSettings
-from tests.harness.wait import eventually
+from common.protocol.wire import ServiceEndpoint
+from tests.harness.failing_task import CLOSED, HOST, TASK_ADDRESS, FailingTask, logged_errors, route_to_task
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, proxy_testbed, service
 from worker.proxy.local_ca import make_placeholder_certificate
-from worker.proxy.plan import ProxyInputs
 from worker.proxy.retries import MAX_RETRIES
 from worker.proxy.version import check_haproxy_version
 
-HOST = "shop.internal"
-TASK_ADDRESS = "127.0.1.9"
-CLOSED = "the task closed the connection without a response"
 each_http_version = pytest.mark.parametrize("version", ["--http1.1", "--http2"])
-
-
-class FailingTask:
-    """Serves HTTP/1.1 with keep-alive, and fails in the way that a request's path names."""
-
-    def __init__(self) -> None:
-        self.paths: list[str] = []
-        self.connections = 0
-
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.connections += 1
-        with closing(writer), suppress(asyncio.IncompleteReadError, ConnectionError):
-            is_reused = False
-            while await self._respond(reader, writer, is_reused=is_reused):
-                is_reused = True
-
-    async def _respond(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, is_reused: bool) -> bool:
-        words = (await reader.readuntil(b"\r\n\r\n")).decode().lower().split()
-        path = words[1]
-        self.paths.append(path)
-        if "expect:" in words:
-            writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        if path == "/reject":
-            writer.write(b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 0\r\n\r\n")
-            if "close" not in words:
-                await reader.read()
-            return False
-        if "content-length:" in words and path != "/reset":
-            await reader.readexactly(int(words[words.index("content-length:") + 1]))
-
-        if path == "/invalid":
-            writer.write(b"nonsense\r\n\r\n")
-        if path in ("/hang", "/invalid"):
-            await reader.read()
-        elif path == "/" or (path == "/close-if-idle" and not is_reused):
-            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-            return True
-        return False
 
 
 @pytest.fixture
@@ -78,11 +34,6 @@ async def testbed(tmp_path: Path, task: FailingTask) -> AsyncIterator[ProxyTestb
         yield testbed
 
 
-async def route_to_task(testbed: ProxyTestbed, *routes: WebRoute) -> None:
-    inputs = ProxyInputs(settings=WebSettings(pages={"sorry": b"Sorry"}))
-    await testbed.set_services(service("shop", *routes, tasks=(TASK_ADDRESS,)), needs=inputs)
-
-
 async def send(version: str, *requests: str, host: str = HOST) -> list[int]:
     """Send requests over one connection, and return their statuses. Each is a path, followed by options for curl."""
     arguments = []
@@ -93,12 +44,6 @@ async def send(version: str, *requests: str, host: str = HOST) -> list[int]:
     process = await asyncio.create_subprocess_exec("curl", *arguments[1:], stdout=asyncio.subprocess.PIPE)
     output, _ = await process.communicate()
     return [*map(int, output.split())]
-
-
-async def logged_errors(testbed: ProxyTestbed, count: int) -> list[tuple[int, str]]:
-    await eventually(lambda: testbed.error_log.exists() and testbed.error_log.read_text().count("\n") >= count)
-    lines = map(json.loads, testbed.error_log.read_text().splitlines())
-    return [(line["status"], line["cause"]) for line in lines]
 
 
 @each_http_version

@@ -9,8 +9,8 @@ from playwright.async_api import async_playwright
 
 from common.model import WebRoute
 from tests.dashboard.browser import CHROMIUM_FLAGS
+from tests.harness.failing_task import CLOSED, HOST, TASK_ADDRESS, FailingTask, logged_errors, route_to_task
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, proxy_testbed
-from tests.integration.test_web_retries import CLOSED, HOST, TASK_ADDRESS, FailingTask, logged_errors, route_to_task
 
 
 async def submit_form(*extra_flags: str) -> int:
