@@ -31,7 +31,7 @@ _SETTINGS_NAMES = ("*.env", ".env.*", "compose.*ml", "docker-compose.*ml")
 
 def record_code(project: ComposeProject, builds: Mapping[str, ServiceImageBuild], name: str) -> str:
     """Return the digest and the project paths that it omits, or "" if a file cannot be read. Raises CliError."""
-    settings = _find_settings(project, name)
+    settings = find_settings(project, name)
     digest = _digest_code(builds, name, settings)
     root = Path(project.compose.directory).resolve()
     omitted = sorted(path.relative_to(root).as_posix() for path in map(Path, settings) if path.is_relative_to(root))
@@ -44,7 +44,7 @@ def matches_code(project: ComposeProject, builds: Mapping[str, ServiceImageBuild
     recorded = {os.path.realpath(os.path.join(project.compose.directory, path)) for path in omitted}
 
     # A file that has become a setting is either new, or part of the recorded digest.
-    candidates = (recorded | _find_settings(project, name), recorded)
+    candidates = (recorded | find_settings(project, name), recorded)
     return any(_digest_code(builds, name, settings) == digest for settings in candidates)
 
 
@@ -56,7 +56,7 @@ def _digest_code(builds: Mapping[str, ServiceImageBuild], name: str, settings: C
     return hashlib.sha256(ascii(parts).encode()).hexdigest()
 
 
-def _find_settings(project: ComposeProject, name: str) -> set[str]:
+def find_settings(project: ComposeProject, name: str) -> set[str]:
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         paths = [*_list_settings_files(project), *_list_mounted_paths(project, name)]
     return {*map(os.path.realpath, paths)}
@@ -103,7 +103,14 @@ def _describe_build(builds: Mapping[str, ServiceImageBuild], name: str, settings
 def _describe_files(
     directory: BuildContextDirectory, patterns: Collection[str], settings: Collection[str]
 ) -> Iterator[tuple[str, str]]:
-    """Omit directories, because a clone lacks those that hold only untracked settings."""
+    for path, name in list_code_files(directory, patterns, settings):
+        yield name, describe_entry(path)
+
+
+def list_code_files(
+    directory: BuildContextDirectory, patterns: Collection[str], settings: Collection[str]
+) -> Iterator[tuple[str, str]]:
+    """Yield (path, name). Omit directories, because a clone lacks those that hold only untracked settings."""
 
     def can_be_code(name: str) -> bool:
         path = os.path.realpath(os.path.join(directory.root, name))
@@ -114,4 +121,4 @@ def _describe_files(
         has_settings_name = any(fnmatchcase(os.path.basename(name), pattern) for pattern in _SETTINGS_NAMES)
         is_directory = os.path.isdir(path) and not os.path.islink(path)
         if not (has_settings_name or is_directory):
-            yield name, describe_entry(path)
+            yield path, name

@@ -21,6 +21,7 @@ class DeployedImage(NamedTuple):
     digest: str = ""
     build_inputs: str = ""
     code: str = ""
+    clean_commit: str = ""
 
     @property
     def pin(self) -> Image:
@@ -41,7 +42,9 @@ def read_deployed_image(revision: Mapping[str, Any], name: str) -> DeployedImage
     pin = revision.get("Images", {}).get(name, {})
     inputs = revision.get("BuildInputs", {})
     code = inputs.get(code_input_key(name), "")
-    return DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs.get(name, ""), code)
+    source = revision.get("ServiceSources", {}).get(name, revision.get("Source"))
+    commit = source["Commit"] if source and not source.get("Uncommitted") else ""
+    return DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs.get(name, ""), code, commit)
 
 
 def find_release_time(revisions: Sequence[Mapping[str, Any]], name: str) -> datetime | None:

@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.errors import CliError
 from cli.compose.find import ComposeProject
 from cli.escape import echo, escape_control_chars
 from cli.image_digest import resolve_image_digest
@@ -23,6 +24,7 @@ from cli.stack.build_flags import BuildFlags
 from cli.stack.build_inputs import BuildInputs
 from cli.stack.build_records import BuildRecords
 from cli.stack.code_digest import matches_code, record_code
+from cli.stack.code_history import compare_code_with_commit
 from cli.stack.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.images import (
@@ -280,10 +282,11 @@ class _ImageSelection:
 
     def _choose_for_deployed_image(self, name: str, target: str, *, always_pulls: bool) -> _Source:
         """Decide for a service that already runs its published image."""
-        if always_pulls or not self._has_code_changed(name):
+        if always_pulls or not self._have_inputs_changed(name):
             return _Source.EXISTING
-        is_only_choice = self._flags.no_build and not has_built_image(self._node, target)
-        return _Source.EXISTING if is_only_choice else _Source.BUILD
+        if self._flags.no_build and not has_built_image(self._node, target):
+            return _Source.EXISTING
+        return _Source.BUILD if self._has_code_changed(name) else _Source.EXISTING
 
     def _choose_for_new_image(self, image: str, policy: str) -> _Source:
         # By default, a copy on one of several nodes is not enough.
@@ -293,14 +296,23 @@ class _ImageSelection:
         return _Source.BUILD if policy == "never" else _Source.REGISTRY_OR_BUILD
 
     def _has_code_changed(self, name: str) -> bool:
-        if not self._have_inputs_changed(name):
-            return False
-        if recorded := self._find_deployed(name).code:
-            return not matches_code(self._project, self.builds, name, recorded)
+        """Return whether the changed inputs include code. Raises CliError if that is unknown."""
+        deployed = self._find_deployed(name)
+        if deployed.code:
+            return not matches_code(self._project, self.builds, name, deployed.code)
 
         # Releases up to 0.4.0 recorded only the inputs, which include every unused file if a path has a variable.
         build = self.builds[name]
-        return build.scan_dockerfile() == build.scan_dockerfile(expands_paths=True)
+        has_changed = compare_code_with_commit(self._project, build, name, deployed.clean_commit)
+        if has_changed is not None:
+            return has_changed
+        if build.scan_dockerfile() != build.scan_dockerfile(expands_paths=True):
+            return False
+        raise CliError(
+            f"service {name} runs the published image {deployed.name}, and its last deploy did not record enough to "
+            f"distinguish changed code from changed settings: run `shoal up --build {name}` to build it, or "
+            f"`shoal up --pull always {name}` to pull that tag, or set its pull_policy to build or always"
+        )
 
     def _have_inputs_changed(self, name: str) -> bool:
         recorded = self._find_deployed(name).build_inputs

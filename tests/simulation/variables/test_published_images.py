@@ -5,6 +5,7 @@ import pytest
 from cli.stack import image_sources
 from cli.stack.node import DeployTargetNode
 from manager.stacks import revisions
+from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
 COMPOSE = "services: {web: {image: 'vendor/app:1', build: ., env_file: mail.cfg, restart: always}, db: {image: db}}"
@@ -19,6 +20,13 @@ def published(monkeypatch: pytest.MonkeyPatch) -> None:
 def files(instructions: str) -> dict[str, str]:
     dockerfile = f"FROM scratch\n{instructions}\nLABEL image=1"
     return {"compose.yaml": COMPOSE, "Dockerfile": dockerfile, "mail.cfg": "MAIL=log", "init.sh": "1"}
+
+
+def commit_files(checkout: Checkout, contents: dict[str, str]) -> None:
+    repository = GitRepository(checkout.directory / "repository")
+    checkout.directory = repository.directory
+    checkout.write(contents)
+    repository.commit({})
 
 
 def is_built_after(checkout: Checkout, edits: dict[str, str]) -> bool:
@@ -46,14 +54,37 @@ def test_download_does_not_make_other_files_code(laptop: Checkout) -> None:
 
 
 @pytest.mark.parametrize(
-    ("instructions", "file", "is_built"), [("COPY . /", "init.sh", True), (DOWNLOAD, "mail.cfg", False)]
+    ("instructions", "file", "is_built"),
+    [
+        ("COPY . /", "init.sh", True),
+        ("COPY . /", "new.sh", True),
+        ("COPY . /", "mail.cfg", False),
+        (DOWNLOAD, "mail.cfg", False),
+    ],
 )
 def test_revision_of_an_earlier_release(
     laptop: Checkout, monkeypatch: pytest.MonkeyPatch, instructions: str, file: str, is_built: bool
 ) -> None:
     monkeypatch.setattr(revisions, "build_input_keys", list)
+    if instructions != DOWNLOAD:
+        commit_files(laptop, files(instructions))
     assert not is_built_after(laptop, files(instructions))
     assert is_built_after(laptop, {file: "MAIL=smtp"}) == is_built
+
+
+@pytest.mark.parametrize(("ignored", "flag"), [("", "--pull always"), ("generated", "--build")])
+def test_unknown_change_since_an_earlier_release_needs_a_flag(laptop: Checkout, ignored: str, flag: str) -> None:
+    commit_files(laptop, files("COPY . /") | {".gitignore": ignored})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(revisions, "build_input_keys", list)
+        assert not is_built_after(laptop, {"generated": "1"})
+
+    laptop.write({"mail.cfg": "MAIL=smtp"})
+    assert f"shoal up {flag} web" in laptop.shoal("up --wait --yes", 1)
+    assert laptop.revision() == 1
+
+    laptop.shoal(f"up --wait {flag} web")
+    assert is_built_after(laptop, {"mail.cfg": "MAIL=none"}) == (flag == "--build")
 
 
 def test_declaring_or_dropping_a_settings_file_keeps_the_image(laptop: Checkout) -> None:
