@@ -76,6 +76,7 @@ class StoredVariables(NamedTuple):
     - `inherited`: by service, the project variables that stand in for a missing env file. It is None while a manager runs 0.3.0.
     - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
     - `deployed`: by object, where its deployed settings came from (manager/stacks/deployed_sources.py).
+    - `former`: the same from before `shoal down`, for the objects that have not been deployed since.
     - `shared_with`: None, unless the project variables stand in for env files. It then lists the services that are known to rely on it.
     - `references`: by plain key, the plain keys that a value follows. It is None while a manager runs a version before 0.5.0.
     - `unused`: only filled in with `unused=1`.
@@ -88,6 +89,7 @@ class StoredVariables(NamedTuple):
     shared_with: Collection[str] | None = None
     references: Mapping[str, Collection[str]] | None = None
     unused: UnusedVariables = UnusedVariables()
+    former: Mapping[str, Mapping[str, Any]] = {}
 
     @classmethod
     def from_json(cls, body: Mapping[str, Any]) -> StoredVariables:
@@ -98,6 +100,7 @@ class StoredVariables(NamedTuple):
             body["Inherited"],
             body["LocalDigests"],
             deployed=body.get("Deployed", {}),
+            former=body.get("Former", {}),
             shared_with=body.get("SharedWith"),
             references=body.get("References"),
             unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
@@ -109,6 +112,7 @@ class StoredVariables(NamedTuple):
             "Inherited": self.inherited,
             "LocalDigests": self.local_digests,
             "Deployed": self.deployed,
+            "Former": self.former,
             "SharedWith": self.shared_with,
             "References": self.references,
             "Unused": self.unused.keys,

@@ -64,7 +64,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
         pinned_name="Variables",
         label="stack variables",
         audited=("variables",),
-        encrypted=("variables.sealed", "variables.sealed_expressions"),
+        encrypted=("variables.sealed", "variables.sealed_expressions", "sealed_sources"),
     ),
     model.Network: StoredKind(label="networks", event_type="network", audited=("spec",)),
     model.Secret: StoredKind(label="secrets", event_type="secret", audited=("spec",), encrypted=("spec.data",)),

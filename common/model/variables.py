@@ -70,6 +70,7 @@ class StackVariables(Object, frozen=True, kw_only=True):
     variables: list[StoredVariable] = []
     scope: VariableScope | None = None  # versions before 0.5.0 recorded none
     unapproved_user: str | None = None  # see manager/state/commit_inputs.py
+    sealed_sources: bytes = b""  # see manager/stacks/former_sources.py
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):

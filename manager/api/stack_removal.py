@@ -14,6 +14,7 @@ from common.errors import InvalidArgument
 from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
 from manager.api.base import Endpoints
+from manager.stacks.former_sources import record_stack_removal
 from manager.stacks.project_directories import (
     describe_foreign_services,
     describe_removed_foreign_services,
@@ -111,7 +112,11 @@ class StackRemovalApi(Endpoints):
 
     def _plan(self, view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
         changes, response = _plan_removal(view, stack, body, remove)
-        return [*changes, *record_variable_scope(view, stack, self._context.vault)], response
+        if body.services is None:
+            records = record_stack_removal(view, stack, self._context.vault, removes_volumes=body.volumes)
+        else:
+            records = record_variable_scope(view, stack, self._context.vault)
+        return [*changes, *records], response
 
 
 def _require_stack_access(request: web.Request) -> str:

@@ -11,6 +11,7 @@ from common.model import Deployment
 from common.model.feature_gates import ENV_FILES, VARIABLE_REFERENCES
 from common.model.stack import VariableTemplate
 from manager.stacks.deployed_sources import describe_sources
+from manager.stacks.former_sources import find_former_sources
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.variable_scope import find_variable_scope, list_inherited_names
 from manager.stacks.variables import read_stored_variables, read_variable_set
@@ -36,6 +37,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         inherited=None if find_outdated_manager(view, ENV_FILES) else inherited,
         local_digests=_digest_local_values(name, templates.values()),
         deployed={key: describe_sources(template) for key, template in templates.items()},
+        former=find_former_sources(view, name, vault),
         shared_with=[*scope.withheld] if scope.is_shared else None,
         references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
     )

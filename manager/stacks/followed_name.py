@@ -74,4 +74,5 @@ def _exists(view: StoreView, name: str) -> bool:
 
 
 def _has_data(view: StoreView, name: str) -> bool:
-    return bool(view.find(VolumePlacement, "project", name) or view.find(StackVariables, "name", name))
+    has_variables = any(record.variables for record in view.find(StackVariables, "name", name))
+    return has_variables or bool(view.find(VolumePlacement, "project", name))

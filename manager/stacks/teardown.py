@@ -26,6 +26,7 @@ from manager.stacks.former_mounts import record_former_mounts
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.project_paths import describe_deployed_paths
 from manager.stacks.revisions import find_stack
+from manager.stacks.variable_scope import find_variables_record
 from manager.stacks.volumes import stack_volume_names
 from manager.state.references import STORED_RESOURCE_TYPES, Reference, ReferenceReason, describe_holder, find_references
 from manager.state.stop_order import mark_stopped_in_order
@@ -91,9 +92,14 @@ def plan_stack_removal(
     if stack is not None:
         changes.append(DeleteObject(stack))
         changes += record_former_mounts(view, name, stack.current_revision.project)
-    elif not (steps or file_changes):
+    elif not (steps or file_changes or (volumes and _has_former_sources(view, name))):
         raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
     return changes, steps
+
+
+def _has_former_sources(view: StoreView, stack: str) -> bool:
+    record = find_variables_record(view, stack)
+    return bool(record and record.sealed_sources)
 
 
 def _removable_resources(view: StoreView, stack: str, kept: Collection[str]) -> Iterator[tuple[str, Any]]:

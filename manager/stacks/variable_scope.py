@@ -20,7 +20,7 @@ from manager.store.base import Change, PutObject, StoreView
 
 
 def find_variable_scope(view: StoreView, name: str, vault: Vault) -> VariableScope:
-    record = _find_record(view, name)
+    record = find_variables_record(view, name)
     if record is None:
         return VariableScope()
     # Without a revision, variables that belong to no file can be the only copy of one.
@@ -40,7 +40,7 @@ def find_scope_to_record(view: StoreView, record: StackVariables, vault: Vault) 
 
 def record_variable_scope(view: StoreView, name: str, vault: Vault) -> list[Change]:
     """Return the changes after which the scope no longer depends on the stack's revisions."""
-    record = _find_record(view, name)
+    record = find_variables_record(view, name)
     if record is None:
         return []
     scope = find_scope_to_record(view, record, vault)
@@ -71,7 +71,7 @@ def with_current_scope(deployment: Deployment, scope: VariableScope, stored: Map
     return replace(deployment, templates=templates)
 
 
-def _find_record(view: StoreView, name: str) -> StackVariables | None:
+def find_variables_record(view: StoreView, name: str) -> StackVariables | None:
     return next((record for record in view.find(StackVariables, "name", name) if record.spec.name == name), None)
 
 

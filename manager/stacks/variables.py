@@ -128,8 +128,8 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
     if variables == stored:
         return []
     check_stored_variables(variables.values)
-    record = find_stack_variables(view, stack) or _create_record(view, stack)
-    if not variables.values:
+    record = find_stack_variables(view, stack) or create_variables_record(view, stack)
+    if not variables.values and not record.sealed_sources:
         return [DeleteObject(record)]
 
     old = stored._replace(values=with_plain_keys(stored.values))
@@ -174,7 +174,7 @@ def _adapt_to_managers(view: StoreView, variables: VariableSet) -> VariableSet:
     return variables._replace(values=values)
 
 
-def _create_record(view: StoreView, stack: str) -> StackVariables:
+def create_variables_record(view: StoreView, stack: str) -> StackVariables:
     check_managers_support(view, STACK_VARIABLES, "stored variables")
     find_stack(view, stack)  # rejects a name that differs from a stack's only in case
     return StackVariables(id=random_object_id(), spec=StackSpec(name=stack), scope=VariableScope())

@@ -51,9 +51,9 @@ def _record_user(view: StoreView, change: Change, user: str) -> Change:
 
 
 def _changes_variables(view: StoreView, after: StackVariables) -> bool:
-    """Removing a stack only records their scope."""
+    """Removing a stack only records their scope and its sources."""
     before = view.get(StackVariables, after.id)
-    return before is None or before.variables != after.variables
+    return after.variables != (before.variables if before else [])
 
 
 def _is_followed(view: StoreView, name: str) -> bool:

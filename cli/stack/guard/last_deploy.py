@@ -10,9 +10,9 @@ from cli.api.client import DaemonClient
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.compose.find import COMPOSE_FILE_NAMES
 from cli.stack.guard.files import digest_text
-from cli.stack.guard.settings import SettingChanges
-from cli.stack.guard.sources import BY_USER, COMPOSE, CheckoutSources, Source, read_deployed_sources
-from cli.stack.guard.value_files import INTERPOLATION, ValueRead
+from cli.stack.guard.settings import Setting, SettingChanges
+from cli.stack.guard.sources import BY_USER, COMPOSE, CheckoutSources, Source, read_deployed_sources, read_former_edits
+from cli.stack.guard.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from common.compose.variables import split_variable_key, variable_key
 
 _COMPOSE_FILE_ENDINGS = (".yaml", ".yml", ".json", "standard input")
@@ -29,14 +29,16 @@ class LastDeploy:
         self._checkout = checkout
         self._project = checkout.project
         self.summary = summary
-        self.sources = read_deployed_sources(checkout.project)
+        self._former_edits = read_former_edits(checkout)
+        self.sources = self._former_edits | read_deployed_sources(checkout.project)
 
         origin = summary.get("Origin") or {}
         self.directory: str = origin.get("Directory", "")
         self.is_other_directory = bool(origin) and self.directory != self._project.files.directory
 
         files = [name.replace("\\", "/") for name in origin.get("Files", ())]
-        self.has_variable_names = origin.get("EnvFiles") is not None  # 0.2.0 recorded only the list of files
+        # 0.2.0 recorded only the list of files.
+        self.has_variable_names = origin.get("EnvFiles") is not None or not summary.get("Revision")
         self._names = {file: {*names.split()} for file, names in (origin.get("EnvFiles") or {}).items()}
         if self.has_variable_names:
             imported = {split_variable_key(key)[0] for key in self._project.compose.variables.stored.values}
@@ -112,6 +114,14 @@ class LastDeploy:
         listed = (file for file in candidates if not self.has_variable_names or read.name in self._names.get(file, ()))
         return recorded | {file for file in listed if not self._was_stored(read.setting.owner, file, read)}
 
+    def list_environment(self, service: str) -> list[str]:
+        """Return the variables that have a value in the service, or that came from an edit before `shoal down`."""
+        owner = f"services.{service}"
+        if owner in self._former_edits:
+            return [name for source in self._former_edits[owner] if source.kind == ENV_FILE for name in source.edits]
+        deployed = self.changes.find_deployed(Setting(owner, "environment"))
+        return [key.removeprefix("environment.") for key, value in deployed.items() if value]
+
     def may_have_read(self, env_file: str) -> bool:
         if not self.has_variable_names:
             return self.is_other_directory
@@ -123,4 +133,6 @@ class LastDeploy:
 
     def _was_stored(self, owner: str, file: str, read: ValueRead) -> bool:
         key = read.name if read.kind == INTERPOLATION else variable_key(file, read.name)
-        return key in self._project.compose.variables.stored.deployed.get(owner, {}).get("Stored", ())
+        stored = self._project.compose.variables.stored
+        entry = stored.deployed.get(owner) or stored.former.get(owner, {})
+        return key in entry.get("Stored", ())

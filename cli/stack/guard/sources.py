@@ -136,6 +136,17 @@ def read_deployed_sources(project: ComposeProject) -> dict[str, list[Source]]:
     return {owner: [*map(Source.from_json, entry["Sources"])] for owner, entry in deployed.items() if entry["Sources"]}
 
 
+def read_former_edits(checkout: CheckoutSources) -> dict[str, list[Source]]:
+    """Return, for the project's objects, the sources that other checkouts had edited before `shoal down`."""
+    compose = checkout.project.compose
+    former = compose.variables.stored.former
+    edited = {}
+    for owner in filter(former.get, _list_objects(compose.sections)):
+        sources = map(Source.from_json, former[owner]["Sources"])
+        edited[owner] = [source for source in sources if source.edits and source.checkout != checkout.id]
+    return edited
+
+
 def with_sources(
     project: ComposeProject, sections: Sections, templates: Mapping[str, dict[str, Any]]
 ) -> dict[str, dict[str, Any]]:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from cli.stack.guard.cause import Cause, UnintendedChange
 from cli.stack.guard.last_deploy import LastDeploy
-from cli.stack.guard.settings import Setting
 from cli.stack.guard.sources import CheckoutSources
 from cli.stack.guard.value_files import INTERPOLATION, ValueRead
 from common.compose.variables import DOTENV, digest_value, variable_key
@@ -49,13 +48,12 @@ def find_lost_environment(checkout: CheckoutSources, last: LastDeploy) -> Iterat
         for file in find_env_files(service, compose):
             if file.is_imported or file.is_read or not last.may_have_read(file.name):
                 continue
-            deployed = last.changes.find_deployed(Setting(f"services.{service}", "environment"))
-            names = [key.removeprefix("environment.") for key in deployed]
+            names = last.list_environment(service)
             for read in checkout.reads.find_environment(service, names):
                 # Version 0.3.0 imported all files into one list, so the stored value may be that of another file.
                 is_ambiguous = file.name != DOTENV and last.is_in_several_files(read.name)
                 is_supplied = read.name in file.stored and not is_ambiguous
-                if is_supplied or not deployed.get(read.setting.key) or read.name.startswith("COMPOSE_"):
+                if is_supplied or read.name not in names or read.name.startswith("COMPOSE_"):
                     continue
                 if last.find_supplying_files(read, [file.name]) and not last.changes.keeps(read.setting):
                     yield _describe_lost_variable(checkout, read, file.name)

@@ -52,6 +52,7 @@ class CheckoutSteps:
             (user.directory / name).unlink(missing_ok=True)
         if laptop == "local":
             user.do_down()  # after a rollback to these revisions, every deploy would ask for the files
+            user.do_up("--yes")  # without .git, this is another checkout, which lacks the files
         user.do_edit("release", "next")  # otherwise, a rollback would undo the import, with the same result
         user.do_up()
 

@@ -308,3 +308,47 @@ def test_service_keeps_the_project_name_that_an_import_skips(team: Team) -> None
     clone.shoal("env set KEY=hunter3 --apply")
     clone.shoal("plan")
     assert clone.environment() == {"COMPOSE_PROJECT_NAME": "shop", "KEY": "hunter3"}
+
+
+DATA = {OVERRIDE: "services: {web: {volumes: ['data:/data']}}\nvolumes: {data: {}}"}
+
+
+@pytest.mark.parametrize("layout", ["env_file", "compose", "secret"])
+def test_edit_stays_protected_after_down(team: Team, layout: str) -> None:
+    team.repository.commit(DATA)
+    team.deploy_edit(layout)
+    team.laptop.shoal("down")
+    job = team.clone()
+    assert "uncommitted edit" in job.shoal(UP, 1)
+    job.shoal(f"{UP} api")
+    assert "uncommitted edit" in job.shoal(UP, 1)
+
+    edit(job, layout, "hunter2")
+    job.shoal(UP)
+    job.shoal("down")
+    edit(job, layout, "sample")
+    job.shoal(UP)
+    team.clone().shoal(UP)
+
+
+@pytest.mark.parametrize("web", ["user: '${KEY:-sample}'", "env_file: [{path: .env, required: false}]"])
+def test_untracked_env_file_is_needed_after_down(team: Team, web: str) -> None:
+    team.repository.commit(compose(web) | DATA)
+    team.laptop.write({".env": "KEY=hunter2"})
+    for command in (UP, "down", "env set OTHER=1", "env unset OTHER"):
+        team.laptop.shoal(command)
+    assert "Without .env" in team.clone().shoal(UP, 1)
+    assert "hunter2" not in str(team.laptop.cluster.get(f"{STACK_PATH}/variables/values?files=1"))
+
+    team.laptop.shoal("env import .env")
+    team.clone().shoal(UP)
+
+
+@pytest.mark.parametrize(("files", "commands"), [({}, ["down"]), (DATA, ["down -v"]), (DATA, ["down", "down -v"])])
+def test_clone_proceeds_after_down_without_data(team: Team, files: dict[str, str], commands: list[str]) -> None:
+    team.repository.commit(files)
+    team.deploy_edit("env_file", "up --wait")
+    for command in commands:
+        team.laptop.shoal(command)
+    team.clone().shoal(UP)
+    assert team.laptop.environment()["KEY"] == "sample"
