@@ -129,6 +129,7 @@ class SequenceRunner:
         self._target.kill_leader()
         for node in self._target.nodes:
             world.set_release(node, is_older=False)
+            world.report_network_use(node)
             self._target.wait(5)
         for user, ids in before.items():
             require(_running_task_ids(user) <= ids, "upgrade-restarts-nothing", user.file.stack)

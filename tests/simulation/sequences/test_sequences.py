@@ -159,6 +159,9 @@ SEQUENCES = {
     ),
     "update without a removed dependency": "up; edit migrate none; edit fault web-crash; up; wait 35; service-update web env",
     "dashboard edit": "edit uploads path; dashboard-edit 2; rollback; heal",
+    "return to the version that ran during an upgrade": (
+        "edit proxy proxy; edit health no; install-older; up; upgrade; service-update web env; up"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",

@@ -385,6 +385,13 @@ class World(Simulation):
             if changes := [PutObject(older_release.without_newer_fields(each)) for each in self.view.all(kind)]:
                 self.commit(*changes)
 
+    def report_network_use(self, node: str) -> None:
+        """Stand in for worker/agent/network_watch.py, which also scans the tasks that an older release started."""
+        for task in self._started_tasks(node):
+            if task.status.state is TaskState.RUNNING and not task.status.network_use:
+                status = replace(task.status, network_use=self._network_use(task))
+                self.commit(PutObject(Transition(status).apply(task, self.now)))
+
     def reboot(self, node: str, seconds: float) -> None:
         self.disconnect(node, seconds)
         self.kill(*self._started_tasks(node))
