@@ -15,6 +15,8 @@ from manager.loops.base import Requeue, TaskEvent, classify_task_change
 from manager.state.dependencies import is_awaited_to_complete, is_rollout_settled
 from manager.state.holds import is_in_update_gap
 from manager.state.slots import is_job
+from manager.state.specs import route_ports
+from manager.state.task_condition import has_health_check
 from manager.state.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -64,7 +66,7 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
         or is_awaited_to_complete(view, service)
     ):
         return ()
-    if _is_restoring_version_without_ports(view, service):
+    if _is_ready_by_old_ports(service) and _is_restoring_version_without_ports(view, service):
         return ()
     task = next(tasks_in_phase(view, service, "running"), None)
     if task is None or service.fallback or not is_rollout_settled(service):
@@ -73,6 +75,11 @@ def _find_listening_ports(view: StoreView, service: Service) -> tuple[int, ...]:
     if task.status.network_use is None and not task.settled_at:
         return service.listening_ports  # only a task that has passed an update had the time to listen
     return _reported_ports(task)
+
+
+def _is_ready_by_old_ports(service: Service) -> bool:
+    """Return whether the recorded ports decide when a new task is ready. Otherwise, they only make its clients wait."""
+    return not has_health_check(service) and not route_ports(service.spec)
 
 
 def _is_restoring_version_without_ports(view: StoreView, service: Service) -> bool:
