@@ -182,6 +182,7 @@ def _sections(
 
 
 def _global_section(plan: ProxyConfigPlan) -> str:
+    """Render the global section. Each thread has its own Lua state, because a filter in a shared one crashes HAProxy 2.6."""
     longest = max(map(len, plan.pages.values()), default=0)
     page_buffer = 1 << (longest + _PAGE_HEADROOM - 1).bit_length()
     buffer = max(_MIN_BUFFER_SIZE, plan.max_header_size + _HEADER_HEADROOM, page_buffer)
@@ -194,7 +195,7 @@ def _global_section(plan: ProxyConfigPlan) -> str:
   uid 65534
   gid 65534
   maxconn "${{CONNECTIONS}}"
-  lua-load {LUA_SCRIPT}
+  lua-load-per-thread {LUA_SCRIPT}
 {sessions}  tune.bufsize {buffer}
   tune.http.maxhdr {_MAX_HEADER_COUNT}
   ssl-default-bind-options prefer-client-ciphers ssl-min-ver TLSv1.2 no-tls-tickets

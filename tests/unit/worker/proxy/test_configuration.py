@@ -130,7 +130,8 @@ def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account:
 
 _KNOWN_KEYWORDS = {
     *("global", "defaults", "frontend", "backend", "userlist", "user", "mode", "option", "timeout", "retries", "retry-on", "bind"),
-    *("expose-experimental-directives", "stats", "chroot", "log", "log-format", "uid", "gid", "maxconn", "tune.bufsize", "lua-load"),
+    *("expose-experimental-directives", "stats", "chroot", "log", "log-format", "uid", "gid", "maxconn", "tune.bufsize"),
+    "lua-load-per-thread",
     *("ssl-default-bind-options", "ssl-default-bind-ciphers", "acl", "http-request", "http-response", "http-after-response"),
     *("http-error", "use_backend", "default_backend", "stick-table", "server", "cookie", "dynamic-cookie-key"),
     *("tcp-request", "tcp-response", "http-reuse", "no", "use-server", "tune.http.maxhdr", ".if", ".endif"),
