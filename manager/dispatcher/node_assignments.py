@@ -47,7 +47,7 @@ from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, r
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.foreign_images import find_foreign_images
-from manager.state.holds import backend_ports
+from manager.state.holds import backend_ports, is_restoring_version_without_ports
 from manager.state.path_files import find_task_generations
 from manager.state.policy import must_reopen_ports
 from manager.state.slots import is_job
@@ -296,7 +296,7 @@ class NodeAssignments:
         if service is not None:
             files = find_task_generations(view, service, resolved.spec) if self._supports_file_generations else None
             resolved = replace(
-                self._with_backend_ports(service, resolved),
+                self._with_backend_ports(view, service, resolved),
                 project_files=files,
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
                 route_ports=self._route_ports(service, task),
@@ -313,11 +313,11 @@ class NodeAssignments:
             resolved = replace(resolved, spec=sent.spec)
         return resolved
 
-    def _with_backend_ports(self, service: Service, task: Task) -> Task:
+    def _with_backend_ports(self, view: StoreView, service: Service, task: Task) -> Task:
         ports = backend_ports(service)
         if not ports or not self._supports_backend_ports:
             return task
-        if must_reopen_ports(service.spec):
+        if must_reopen_ports(service.spec) and not is_restoring_version_without_ports(view, service):
             return replace(task, backend_ports=ports)
         if self._supports_port_holds:
             return replace(task, backend_ports=ports, backend_ports_optional=True)

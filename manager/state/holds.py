@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import Service, Task, TaskState
+from common.model.task import UNIX_SOCKET_PORT, NetworkUse
 from common.reasons import Reason
-from manager.state.dependencies import resolve_dependency
+from manager.state.dependencies import is_rollout_settled, resolve_dependency
 from manager.state.policy import is_exposed
 from manager.state.replacement import is_replacing_task
 from manager.state.slots import should_task_run
@@ -21,6 +22,21 @@ from manager.store.base import StoreView
 def backend_ports(service: Service) -> tuple[int, ...]:
     """Return the ports that the worker waits for when a task starts and stops. A stopped service does not wait."""
     return () if service.stopped or service.pending_delete else service.listening_ports
+
+
+def is_restoring_version_without_ports(view: StoreView, service: Service) -> bool:
+    """Return whether a rollback returns to a version that has run without reporting a port, so it may open none."""
+    version = service.spec_version.index
+    if is_rollout_settled(service) or version > max(service.past_templates, default=0):
+        return False
+    earlier = [task for task in view.find(Task, "service", service.id) if task.spec_version.index <= version]
+    has_run = any(task.status.up_since and task.status.state is TaskState.SHUTDOWN for task in earlier)
+    return has_run and not any(map(reported_ports, earlier))
+
+
+def reported_ports(task: Task) -> tuple[int, ...]:
+    report = task.status.network_use or NetworkUse()
+    return (UNIX_SOCKET_PORT, *report.ports) if report.socket_mounts else report.ports
 
 
 def is_in_update_gap(view: StoreView, service: Service) -> bool:

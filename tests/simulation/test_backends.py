@@ -321,8 +321,8 @@ def test_release_must_listen_if_it_declares_an_overlap_or_a_timeout(keys: dict, 
 
 
 @pytest.mark.parametrize("command", ["rollback", "service rollback"])
-@pytest.mark.parametrize(("listened", "awaited"), [("", ()), ("9100", (9100,))])
-def test_rollback_awaits_ports_only_if_its_version_listened(command: str, listened: str, awaited: tuple) -> None:
+@pytest.mark.parametrize(("listened", "is_optional"), [("", True), ("9100", False)])
+def test_rollback_requires_ports_only_if_its_version_listened(command: str, listened: str, is_optional: bool) -> None:
     first = define(listened, deploy=OVERLAP)
     shop = Shop(nginx=NGINX, app=first)
     shop.deploy(app=define("9100", image="example:2", deploy=OVERLAP))
@@ -334,7 +334,9 @@ def test_rollback_awaits_ports_only_if_its_version_listened(command: str, listen
     else:
         shop.commit(*roll_back_service(shop.view, shop.named("app")).changes)
     shop.advance(1)
-    assert shop.named("app").listening_ports == awaited
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, SUPPORTED_FEATURES)
+    sent = [task for task in node.take_snapshot(shop.view).tasks.values() if task.service_id == shop.named("app").id]
+    assert {(task.backend_ports, task.backend_ports_optional) for task in sent} == {((9100,), is_optional)}
 
 
 def test_inferred_order_is_ignored_and_the_first_plan_says_so() -> None:

@@ -162,7 +162,9 @@ SEQUENCES = {
     "return to the version that ran during an upgrade": (
         "edit proxy proxy; edit health no; install-older; up; upgrade; service-update web env; up"
     ),
-    "rollback to a version that never reported its ports": f"edit proxy proxy; install-older; up; {NEXT}; up; upgrade; rollback",
+    "rollback to a version that never reported its ports": (
+        f"edit proxy proxy; edit health no; install-older; up; {NEXT}; up; upgrade; rollback"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
