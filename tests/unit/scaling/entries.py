@@ -49,6 +49,8 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "ComposeImport.containers": lambda n: {"ID": f"v{n}"},
     "ComposeImport.volumes": lambda n: {"Name": f"v{n}"},
     "VariablesUpdate.expressions": lambda n: (f"v{n}", {"Text": "$A", "References": {"A": f"v{n - 1}"}}),
+    "VariableTemplate.sources": lambda n: {"Kind": "compose", "File": f"v{n}"},
+    "SourceFile.digests": lambda n: (f"v{n}", "0"),
     "VariableTemplate.files": lambda n: {"Name": f"v{n}"},
     "CheckFilesRequest.files": lambda n: (f"content/{n}", ["text", 0o644, 1, "digest"]),
     "ulimits": lambda n: {"Name": "nofile", "Soft": n, "Hard": n},

@@ -176,6 +176,7 @@ async def test_rehearsal_runs_no_controller_with_effects_outside_the_cluster(ser
         "RegistryCredentialRefresher",
         "Autoscaler",
         "RequestFailureController",
+        "ReleaseCountController",
         "StopTimeoutController",
         "VolumeRestoreController",
         "ComposeImportController",
