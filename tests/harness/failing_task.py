@@ -40,6 +40,10 @@ class FailingTask:
             if "close" not in words:
                 await reader.read()
             return False
+        if path == "/hints":
+            writer.write(b"HTTP/1.1 103 Early Hints\r\n\r\n")
+        if path == "/shutdown":
+            writer.write_eof()
         if "content-length:" in words and path != "/reset":
             await reader.readexactly(int(words[words.index("content-length:") + 1]))
 

@@ -14,7 +14,6 @@ from tests.harness.failing_task import CLOSED, HOST, TASK_ADDRESS, FailingTask, 
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, proxy_testbed, service
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.retries import MAX_RETRIES
-from worker.proxy.version import check_haproxy_version
 
 each_http_version = pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 
@@ -58,13 +57,26 @@ async def test_unsafe_request_runs_once_if_its_task_dies(
 
 
 async def test_interrupted_upload_runs_once(testbed: ProxyTestbed, task: FailingTask) -> None:
-    if await check_haproxy_version() < (3, 0):
-        pytest.skip("this HAProxy closes the client's connection if it cannot send the rest of a body")
     upload = testbed.directory / "upload"
     upload.write_bytes(bytes(20 << 20))
-    await send("--http2", "/", f"/reset -T{upload}")  # curl may fail to send before it reads the status
-    assert task.paths.count("/reset") == 1
+    for path in ("/reset", "/shutdown"):
+        await send("--http2", "/", f"{path} -T{upload}")  # curl may fail to send before it reads the status
+        assert task.paths.count(path) == 1
+    assert await logged_errors(testbed, 2) == [(502, CLOSED)] * 2
+
+
+@each_http_version
+async def test_unsafe_request_runs_once_after_early_hints(
+    testbed: ProxyTestbed, task: FailingTask, version: str
+) -> None:
+    assert await send(version, "/", "/hints -dx") == [200, 502]
+    assert task.paths.count("/hints") == 1
     assert await logged_errors(testbed, 1) == [(502, CLOSED)]
+
+
+async def test_route_with_raw_compression_responds_with_502(testbed: ProxyTestbed) -> None:
+    await route_to_task(testbed, WebRoute(host=HOST, haproxy_config=["compression algo gzip"]))
+    assert await send("--http2", "/", "/close -dx") == [200, 502]
 
 
 async def test_rejected_upload_runs_once_and_gets_its_response(testbed: ProxyTestbed, task: FailingTask) -> None:
@@ -114,6 +126,7 @@ async def test_new_tls_connection_keeps_its_server_name(testbed: ProxyTestbed, t
 async def test_other_failures_keep_their_causes(testbed: ProxyTestbed, version: str) -> None:
     await route_to_task(testbed, WebRoute(host=HOST), WebRoute(host="slow.internal", timeout=100_000_000))
     assert await send(version, "/", "/hang -dx -m0.3") == [200, 0], "a client that leaves is no error"
+    assert await send(version, "/", "/hang -T/dev/zero -HExpect: --limit-rate 100k -m0.3") == [200, 0]
     assert await send(version, "/", "/invalid -dx") == [200, 502]
     assert await send(version, "/hang -dx", "/hang", host="slow.internal") == [504, 504]
     assert await logged_errors(testbed, 3) == [

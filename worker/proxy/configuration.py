@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.web.service_routes import acme_hostnames, covers_hostname
-from worker.proxy import quoting
+from worker.proxy import log_records, quoting, response_filter
 from worker.proxy.access_rules import needs_lua_password_check, render_userlists
 from worker.proxy.backends import render_http_backend, render_passthrough_backend
 from worker.proxy.frontends import PATH_END, REDIRECT_TO_HTTPS, TLS_TERMINATION_BACKEND, render_frontends
@@ -188,6 +188,7 @@ def _global_section(plan: ProxyConfigPlan) -> str:
     buffer = max(_MIN_BUFFER_SIZE, plan.max_header_size + _HEADER_HEADROOM, page_buffer)
     # HAProxy resumes a TLS session under any hostname, which would carry a client certificate over to a host with another CA.
     sessions = "  tune.ssl.cachesize 0\n" if plan.client_ca_by_host else ""
+    script_log = f"{log_records.LOG_DIRECTIVE}\n" if response_filter.is_needed(plan) else ""
     return f"""global
   expose-experimental-directives
   stats socket "fd@${{ADMIN}}" level admin
@@ -196,7 +197,7 @@ def _global_section(plan: ProxyConfigPlan) -> str:
   gid 65534
   maxconn "${{CONNECTIONS}}"
   lua-load-per-thread {LUA_SCRIPT}
-{sessions}  tune.bufsize {buffer}
+{script_log}{sessions}  tune.bufsize {buffer}
   tune.http.maxhdr {_MAX_HEADER_COUNT}
   ssl-default-bind-options prefer-client-ciphers ssl-min-ver TLSv1.2 no-tls-tickets
   ssl-default-bind-ciphers {_CIPHERS}"""

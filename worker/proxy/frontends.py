@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
-from worker.proxy import log_records, quoting
+from worker.proxy import log_records, quoting, response_filter
 from worker.proxy.layout import (
     ACME_HOSTS_MAP,
     CLEARTEXT_SOCKET,
@@ -21,6 +21,7 @@ from worker.proxy.layout import (
     TRUSTED_PROXIES_FILE,
 )
 from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.retries import MARK_LAST_ATTEMPT
 
 PATH_END = "/?"  # ends the key of a route lookup; it cannot occur in a path, because "?" starts the query
 REDIRECT_TO_HTTPS = "https://"  # the value in ROUTES_MAP that redirects to the requested host
@@ -47,9 +48,9 @@ def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
         yield _sni_frontend(plan)
     yield _http_frontend(plan, inner=has_passthrough)
     if any(site.route.login for site in plan.http_sites):
-        yield _forward_auth_frontend()
+        yield _forward_auth_frontend(plan)
     yield _default_backend()
-    yield _successor_backend()
+    yield _successor_backend(plan)
 
 
 def _bind_line(variable: str, count: int, *internal: str, options: str = "") -> Iterator[str]:
@@ -96,6 +97,7 @@ def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
             *_bind_line("SECURE", 0 if inner else plan.tls_sockets, "INNER", options=_TLS_BIND_OPTIONS),
             "  tcp-request connection expect-proxy layer4 unless { src -m found }",
             *_proxy_protocol_rules(plan),
+            *response_filter.frontend_rules(plan),
             *_handoff_rules(),
             *_client_identity_rules(plan),
             *_redirect_port_rules(plan),
@@ -119,7 +121,7 @@ def _handoff_rules() -> Iterator[str]:
     yield "  use_backend .successor if { var(txn.late) -m found }"
 
 
-def _successor_backend() -> str:
+def _successor_backend(plan: ProxyConfigPlan) -> str:
     """Render the backend that forwards to the successor, keeping TLS and the HTTP version. The successor handles timeouts and logs."""
     clear = f"unix@/{CLEARTEXT_SOCKET} send-proxy-v2 weight 0"
     secure = f"unix@/{TLS_SOCKET} send-proxy-v2 weight 0 ssl verify none no-ssl-reuse sni ssl_fc_sni"
@@ -128,6 +130,8 @@ def _successor_backend() -> str:
             "backend .successor",
             "  http-request set-log-level silent",
             "  http-request disable-l7-retry unless { method GET HEAD OPTIONS }",
+            f"  http-request {MARK_LAST_ATTEMPT}",
+            *response_filter.backend_rules(plan),
             "  http-reuse never",
             "  no option redispatch",
             "  timeout server 24d",
@@ -140,12 +144,13 @@ def _successor_backend() -> str:
     )
 
 
-def _forward_auth_frontend() -> str:
+def _forward_auth_frontend(plan: ProxyConfigPlan) -> str:
     """Render the frontend for the forward-auth requests that the proxy sends to itself."""
     return "\n".join(
         (
             "frontend own",
             '  bind "fd@${LOGIN}"',
+            *response_filter.frontend_rules(plan),
             "  http-request set-var(txn.scheme) str(https)",
             f"  {_SET_HOST_RULE}",
             *_routing_rules(),

@@ -14,6 +14,7 @@ LOG_FD_VARIABLE = "LOG"  # environment variable with the pipe's descriptor
 # Distinguishes the visitors behind a CDN that is not a trusted proxy. It must precede the rule that removes the header.
 REMEMBER_VISITOR_RULE = "  http-request set-var(txn.visitor) req.hdr_ip(x-forwarded-for)"
 _MAX_LINE_LENGTH = 4000  # bytes; pipe writes of up to 4096 are atomic
+LOG_DIRECTIVE = f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
 _FIELDS = (
     *("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si"),
     "%[capture.req.method,bytes(0,30),base64]",
@@ -22,7 +23,9 @@ _FIELDS = (
     *("%[var(txn.termination)]/%ts", "%[var(txn.visitor)]"),
 )
 _ADDED_FIELD_DEFAULTS = ["--", "-"]  # for a process that 0.3.0 started
+_ALREADY_LOGGED = "logged/"  # starts the state of a request for which the Lua script has written a line
 _NO_SERVER = "<NOSRV>"
+_ABANDONED_STATES = ("CR", "CQ", "CC", "CH")
 _CAUSES = {  # by termination state (configuration manual, section 8.5)
     "SC": "the task refused the connection or is unreachable",
     "sC": "connecting to the task timed out",
@@ -56,7 +59,7 @@ class RequestRecord(NamedTuple):
     @property
     def was_abandoned(self) -> bool:
         """Return whether the client left before the response. HAProxy then logs a status that it never delivered."""
-        return self.termination in ("CR", "CQ", "CC", "CH")
+        return self.termination in _ABANDONED_STATES
 
     @property
     def found_no_task(self) -> bool:
@@ -79,15 +82,23 @@ class RequestRecord(NamedTuple):
 
 def haproxy_log_directives(*, all_requests: bool) -> Iterator[str]:
     """Yield the frontend's logging directives. Without `all_requests`, HAProxy formats no line for a successful request."""
-    yield f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
+    yield LOG_DIRECTIVE
     yield "  option dontlognull"
     if all_requests:
-        path = "txn.raw_path"
-        yield f"  http-request set-var({path}) path"
+        yield "  http-request set-var(txn.raw_path) path"
     else:
-        path = "txn.path"  # normalized for routing
         yield "  option dontlog-normal"
-    yield f"  log-format '{' '.join(_FIELDS).format(path=path)}'"
+    yield f"  log-format '{_log_format(all_requests=all_requests)}'"
+
+
+def _log_format(*, all_requests: bool) -> str:
+    path = "txn.raw_path" if all_requests else "txn.path"  # the latter is normalized for routing
+    return " ".join(_FIELDS).format(path=path)
+
+
+def script_log_format(*, all_requests: bool) -> str:
+    """Return the format of a line that the Lua script writes, before HAProxy has measured the duration."""
+    return _log_format(all_requests=all_requests).replace("%Ta", "%[date(0,ms),sub(txn.last_attempt_at)]")
 
 
 def parse_request_record(line: bytes) -> RequestRecord | None:
@@ -99,6 +110,9 @@ def parse_request_record(line: bytes) -> RequestRecord | None:
         return None
 
     timestamp, client, status, size, duration, backend, server, address, method, host, path, state, visitor = fields
+    if state.startswith(_ALREADY_LOGGED):
+        return None
+
     return RequestRecord(
         finished_at=int(timestamp) / 1000,
         client=client,
@@ -119,6 +133,8 @@ def parse_request_record(line: bytes) -> RequestRecord | None:
 def _parse_termination(field: str) -> str:
     """Return the state that the Lua script recorded when it responded in HAProxy's place, or else HAProxy's own."""
     recorded, _, own = field.rpartition("/")
+    if own in _ABANDONED_STATES:
+        return own
     return recorded.strip("-") or own
 
 

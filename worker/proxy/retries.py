@@ -3,7 +3,8 @@
 If a task closes a connection without a response, HAProxy assumes that the connection was idle. It logs nothing, and makes the
 client repeat the request: it closes a reused HTTP/1.1 connection, or sends REFUSED_STREAM over HTTP/2. No setting turns that off.
 
-* The Lua action `no_response` runs just before that decision, and responds with 502 instead.
+* The Lua action `no_response` runs just before that decision, and responds with 502 instead. On HAProxy 2.6, unsafe requests
+  use worker/proxy/response_filter.py.
 * A request that cannot be retried gets a new connection, so that it never meets a task that is closing an idle one. HAProxy has no
   rule for this either, but it reuses only connections of the same pool name. The request gets a unique name in `txn.pool`.
 """
@@ -13,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from common.model import WebRoute
-from worker.proxy import quoting
+from worker.proxy import quoting, response_filter
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.version import HAProxyVersion
 
@@ -21,7 +22,7 @@ MAX_RETRIES = 3
 _POOL_NAME_VERSION = HAProxyVersion(3, 0)  # earlier versions use the SNI as the pool name, even without TLS
 # The name starts with a null byte, so that TLS ignores it if it is appended to an SNI.
 _REQUIRE_NEW_CONNECTION = "set-var(txn.pool) uuid,regsub(^,%00),url_dec"
-_MARK_LAST_ATTEMPT = "set-var(txn.last_attempt_at) date(0,ms)"
+MARK_LAST_ATTEMPT = "set-var(txn.last_attempt_at) date(0,ms)"
 _MAX_SMALL_BODY_SIZE = 16384  # bytes; one TLS record
 _HTTP2_PROTOCOL_OPTIONS = {"h2c": "proto h2", "https": "ssl verify none alpn h2,http/1.1"}
 _MAX_IDLE_HTTP2_CONNECTIONS = 64  # per task; HTTP/2 has no "Connection: close", so used connections stay in the pool
@@ -43,7 +44,7 @@ def _new_connection_rules(route: WebRoute) -> Iterator[str]:
     """
     condition = "!is_retryable !{ req.fhdr(authorization) -m beg NTLM 'Negotiate TlRM' }"
     if route.protocol in _HTTP2_PROTOCOL_OPTIONS:
-        condition += " !{ req.hdr(content-type),field(1,+;) -m str application/grpc }"
+        condition += f" !{response_filter.IS_GRPC}"
     yield f"  http-request {_REQUIRE_NEW_CONNECTION} if {condition}"
 
     # Closing leaves the pool to reusable connections. But a task that rejects an upload would close without reading the rest,
@@ -60,12 +61,19 @@ def _no_response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     yield f"  http-request wait-for-body time 5m at-least 1 if {expects_continue}"
     yield "  .endif"
 
-    pages = {int(status): quoting.sanitize_name(id) for status, id in route.errors.items() if id in plan.pages}
-    action = f"lua.no_response {pages.get(502, '-')} {pages.get(504, '-')}"
-    yield f"  http-request {_MARK_LAST_ATTEMPT} if !is_retryable"
+    for status, id in route.errors.items():
+        if int(status) in (502, 504) and id in plan.pages:
+            yield f"  http-request set-var(txn.page_{status}) str({quoting.sanitize_name(id)})"
+
+    needs_action = "{ var(txn.last_attempt_at) -m found }"
+    if response_filter.is_needed(plan) and response_filter.supports_route(route):
+        yield from response_filter.backend_rules(plan)
+        needs_action += f" !{response_filter.IS_FILTERED}"
+
+    yield f"  http-request {MARK_LAST_ATTEMPT} if !is_retryable"
     yield "  tcp-response inspect-delay 24d"
     # Only the last attempt waits for the status, because HAProxy 2.6 cannot retry after a rule has waited.
-    yield f"  tcp-response content {action} if {{ var(txn.last_attempt_at) -m found }} !{{ status -m found }}"
+    yield f"  tcp-response content lua.no_response if {needs_action} !{{ status -m found }}"
 
 
 def _last_retry_rules() -> Iterator[str]:
@@ -73,7 +81,7 @@ def _last_retry_rules() -> Iterator[str]:
     has_one_retry_left = f"{{ var(txn.attempts) -m len {MAX_RETRIES} }}"
     yield "  tcp-response content set-var(txn.attempts) str(x),concat(,txn.attempts)"
     yield f"  tcp-response content {_REQUIRE_NEW_CONNECTION} if {has_one_retry_left}"
-    yield f"  tcp-response content {_MARK_LAST_ATTEMPT} if {has_one_retry_left}"
+    yield f"  tcp-response content {MARK_LAST_ATTEMPT} if {has_one_retry_left}"
 
 
 def http_server_options(route: WebRoute, version: HAProxyVersion) -> str:

@@ -156,7 +156,8 @@ local BAD_GATEWAY = { status = 502, termination = "SH", title = "502 Bad Gateway
 local GATEWAY_TIMEOUT = { status = 504, termination = "sH", title = "504 Gateway Timeout" }
 local CLOCK_TOLERANCE = 2 -- milliseconds; timeouts and dates are rounded separately
 
-local function respond_with_error(txn, failure, page)
+local function respond_with_error(txn, failure)
+  local page = txn:get_var("txn.page_" .. failure.status)
   local reply = txn:reply()
   reply:set_status(failure.status)
   reply:add_header("content-type", "text/html; charset=utf-8")
@@ -175,16 +176,19 @@ local function is_reported_by_haproxy(txn)
 end
 
 -- Responds with an error when a request's last attempt has ended without a response (see retries.py).
-core.register_action("no_response", { "tcp-res" }, function(txn, bad_gateway_page, timeout_page)
-  if is_reported_by_haproxy(txn) then return act.CONTINUE end
-
+local function handle_missing_response(txn)
   local elapsed = txn.f:date(0, "ms") - txn:get_var("txn.last_attempt_at")
   if elapsed + CLOCK_TOLERANCE < txn.f:cur_server_timeout() then
-    respond_with_error(txn, BAD_GATEWAY, bad_gateway_page)
+    respond_with_error(txn, BAD_GATEWAY)
   else
-    respond_with_error(txn, GATEWAY_TIMEOUT, timeout_page)
+    respond_with_error(txn, GATEWAY_TIMEOUT)
   end
-end, 2)
+end
+
+core.register_action("no_response", { "tcp-res" }, function(txn)
+  if is_reported_by_haproxy(txn) then return act.CONTINUE end
+  handle_missing_response(txn)
+end)
 
 -- Keeps HAProxy from compressing the response. The backend removes the header again.
 core.register_action("skip_compression", { "tcp-res" }, function(txn)
@@ -211,6 +215,39 @@ end)
 
 -- HAProxy 2.4 has no Lua filters. The daemon disables the routes that need one.
 if not filter then return end
+
+-- Responds with an error when HAProxy has aborted a request without a response (see response_filter.py).
+local NoResponse = { id = "no_response", flags = filter.FLT_CFG_FL_HTX }
+NoResponse.__index = NoResponse
+
+-- A filter's constructor cannot see the request. The frontend calls this converter just before, in the same thread.
+local is_filter_selected = false
+
+core.register_converters("select_filter", function(selection)
+  is_filter_selected = tonumber(selection) == 1
+  return is_filter_selected
+end)
+
+function NoResponse:new()
+  if not is_filter_selected then return nil end
+  return setmetatable({ has_ended = false }, NoResponse)
+end
+
+function NoResponse:end_analyze(txn)
+  if self.has_ended then return end -- HAProxy calls this once for each direction
+  self.has_ended = true
+  if txn:get_var("txn.has_response") or not txn:get_var("txn.last_attempt_at") then return end
+  if txn.res:may_recv() then return end -- the task is still connected, so the client has aborted
+
+  pcall(handle_missing_response, txn) -- txn:done() does not return
+  local line = txn:get_var("txn.log_line")
+  if line then
+    core.log(core.debug, line) -- other levels are copied to stderr
+    txn:set_var("txn.termination", "logged")
+  end
+end
+
+core.register_filter("no_response", NoResponse, function(class) return class end)
 
 -- Rejects a request without Content-Length once its body exceeds txn.most bytes.
 local Limit = { id = "limit", flags = filter.FLT_CFG_FL_HTX }

@@ -87,7 +87,7 @@ def test_access_logging_adds_only_the_log_directives(tmp_path: Path) -> None:
         render_haproxy_files(plan(SHOP, access_log=enabled), {})["haproxy.cfg"].decode() for enabled in (False, True)
     )
     added = [line.strip() for line in with_log.splitlines() if line not in without_log.splitlines()]
-    assert [line.split()[0] for line in added] == ["http-request", "log-format"]
+    assert [line.split()[0] for line in added] == ["http-after-response", "http-request", "log-format"]
     assert "dontlog-normal" in without_log
     assert "dontlog-normal" not in with_log
     assert haproxy_config_errors(plan(SHOP, access_log=True), {}, tmp_path) == ""
@@ -131,7 +131,7 @@ def test_user_input_cannot_inject_directives(addresses: list[WebRoute], account:
 _KNOWN_KEYWORDS = {
     *("global", "defaults", "frontend", "backend", "userlist", "user", "mode", "option", "timeout", "retries", "retry-on", "bind"),
     *("expose-experimental-directives", "stats", "chroot", "log", "log-format", "uid", "gid", "maxconn", "tune.bufsize"),
-    "lua-load-per-thread",
+    *("lua-load-per-thread", "filter"),
     *("ssl-default-bind-options", "ssl-default-bind-ciphers", "acl", "http-request", "http-response", "http-after-response"),
     *("http-error", "use_backend", "default_backend", "stick-table", "server", "cookie", "dynamic-cookie-key"),
     *("tcp-request", "tcp-response", "http-reuse", "no", "use-server", "tune.http.maxhdr", ".if", ".endif"),
