@@ -8,13 +8,14 @@ the routes and published ports of a service that depends on nothing else wait to
 from __future__ import annotations
 
 from common.compose.unhealthy import keeps_running_unhealthy
-from common.model import Service, Task, TaskState
+from common.model import Node, Service, Task, TaskState
 from common.model.task import UNIX_SOCKET_PORT, NetworkUse
 from common.reasons import Reason
 from manager.state.dependencies import is_rollout_settled, resolve_dependency
 from manager.state.policy import is_exposed
 from manager.state.replacement import is_replacing_task
 from manager.state.slots import should_task_run
+from manager.state.task_condition import find_previous_task
 from manager.state.task_counts import count_service_tasks
 from manager.store.base import StoreView
 
@@ -46,11 +47,23 @@ def is_in_update_gap(view: StoreView, service: Service) -> bool:
     if service.fallback and not service.fallback.healthy:
         return False
 
-    statuses = [task.status for task in _list_live_tasks(view, service)]
+    live = _list_live_tasks(view, service)
+    statuses = [task.status for task in live]
     if any(status.state is TaskState.RUNNING and status.reason != Reason.RESTARTING for status in statuses):
         return False
-    awaits_reboot = any(status.state is TaskState.SHUTDOWN for status in statuses)
-    return awaits_reboot or is_replacing_task(view, service)
+    return any(_awaits_reboot(view, task) for task in live) or is_replacing_task(view, service)
+
+
+def _awaits_reboot(view: StoreView, task: Task) -> bool:
+    """Return whether a clean shutdown has stopped the task, or the predecessor of a task that no other node has accepted."""
+    if task.status.state is TaskState.SHUTDOWN:
+        return True
+    if task.node_id or task.consecutive_restarts:
+        return False
+
+    previous = find_previous_task(view, task)
+    node = view.get(Node, previous.node_id) if previous else None
+    return node is not None and node.status.shutdown is not None
 
 
 def find_held_ports(view: StoreView, service: Service) -> tuple[int, ...]:

@@ -165,6 +165,15 @@ SEQUENCES = {
     "rollback to a version that never reported its ports": (
         f"edit proxy proxy; edit health no; install-older; up; {NEXT}; up; upgrade; rollback"
     ),
+    "reboot of the only node that can run the replacements": (
+        "edit env next; edit db db; edit replicas 2; edit canary yes; edit health yes; edit copies 1; "
+        "edit port 80; edit route app; edit volume data; edit uploads path; edit network back; edit job no; "
+        "install-older; up; restart web; variable apply 15; edit env next; edit fault migrate-crash; up; "
+        "edit fault none; edit env next; up; upgrade; edit config next; edit fault worker-crash; up; move 0; "
+        "variable apply 27; restart worker; variable apply 29; move 0; variable apply 31; reboot 2 1; restart web; "
+        "service-rollback web; emergency update run; variable apply 36; emergency update apply; variable apply 38; "
+        "shutdown 1 80"
+    ),
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",
