@@ -46,6 +46,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     state: Path = Path(DEFAULT_STATE)
     hosts: list[str] = []  # unix:///path and tcp://address:port; empty: unix://<state>/shoal.sock
     group: str = DEFAULT_GROUP  # group of the UNIX socket, if it exists
+    dev: bool = False  # a development node, such as a laptop
     userns_remap: str = ""  # user whose subordinate IDs containers use; empty: no remapping
     selinux_enabled: bool = False  # label containers if the kernel has a policy
     tls_ca: str = ""  # for tcp:// hosts: the client CA, then the server's certificate and key

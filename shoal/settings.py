@@ -48,6 +48,7 @@ SETTING_HELP = {
         "cluster membership, or --tls-ca, --tls-cert and --tls-key (repeatable)"
     ),
     "group": "Group for the UNIX socket; its members get root-level access",
+    "dev": "Run as a development node: `shoal up` follows Docker Compose, and the node cannot be part of a larger cluster",
     "userns_remap": "Run containers in a user namespace: default, or USER[:GROUP] from /etc/subuid and /etc/subgid",
     "selinux_enabled": "Enable SELinux labels for containers",
     "tls_ca": "CA certificate for verifying clients on tcp:// hosts",

@@ -8,6 +8,7 @@ from typing import Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
+from cli.api.node_info import is_development_node
 from cli.api.urls import CLUSTER_PATH, object_path, with_query
 from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
@@ -51,6 +52,10 @@ class DeployTargetNode:
     def confines_images(self) -> bool:
         """Whether this user is allowed to build only images that are named after one of the user's stacks."""
         return bool((self._info.get("RegistryConfig") or {}).get("Confined"))
+
+    @property
+    def is_development(self) -> bool:
+        return is_development_node(self._info)
 
     @property
     def is_only_node(self) -> bool:

@@ -100,6 +100,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `is_server`: no browser runs on it, so it serves no automatic `localhost` routes.
+    - `is_development`: it runs with the `dev` setting. Such a node is never a server, and is its cluster's only node.
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
     - `raw_config_errors`: HAProxy's error for each route whose raw lines it rejects.
     - `route_errors`: why its proxy has disabled a route or cannot use the route's certificate or error page, by route.
@@ -147,6 +148,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     suspected_routes: dict[str, datetime] = {}
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
     is_server: bool = False
+    is_development: bool = False
     haproxy_version: tuple[int, ...] = ()
     free_space: int | None = field(name="Room", default=None)
     disk_pressure: bool = False

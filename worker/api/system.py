@@ -108,6 +108,7 @@ class SystemEndpoints:
             "ContainersRunning": states.count("running"),
             "ContainersPaused": states.count("paused"),
             "ContainersStopped": len(states) - states.count("running") - states.count("paused"),
+            "Development": self.settings.dev,
             "Images": self.images.count(),
             "NEventsListener": self._event_endpoints.listeners,
             "ServerVersion": ENGINE_VERSION,

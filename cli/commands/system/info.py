@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from cli.api.node_info import is_development_node
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
@@ -55,6 +56,7 @@ def system_info_fields(system: dict[str, Any]) -> list[tuple[str, Any]]:
         ("CPUs", system.get("NCPU", 0)),
         ("Total Memory", format_binary_size(system.get("MemTotal", 0))),
         ("Name", system.get("Name", "")),
+        *([("Development Node", "true")] if is_development_node(system) else []),
         ("ID", system.get("ID", "")),
         ("Root Dir", system.get("DockerRootDir", "")),
         *[("Label", label) for label in system.get("Labels") or []],
