@@ -5,6 +5,7 @@
 | `sh` | Commands that must succeed. They run on the first manager, or on the host named after the language: `sh node2`. |
 | `yaml` | A file, if its first line is a comment with the file name. `# add to NAME` merges the block into that file. |
 | `bash` | Commands that need the internet or a third-party service. They run only through `Reader.run_block`. |
+| `text output` | An excerpt of what the preceding commands print. It is compared whenever they run; see output_samples.py. |
 
 Exported variables carry over to later blocks, and `$TOKEN` is the last join token that the page printed.
 """
@@ -26,6 +27,7 @@ from examples.lab.hosts import Lab
 from examples.lab.processes import load_factor
 from tests.harness.images import archive, busybox_layer, layer
 from tests.harness.lab import ClusterLab, lab
+from tests.harness.output_samples import matches_sample
 
 WELCOME_PAGE = "<h1>Welcome to nginx!</h1>"
 GALLERY_PAGE = "<title>Gallery</title>"
@@ -53,12 +55,20 @@ class Block:
     language: str
     argument: str  # the word after the language
     text: str
+    samples: tuple[str, ...] = ()  # of the output of its commands
 
 
 def parse_blocks(page: str) -> list[Block]:
-    """Return the code blocks of a page, given its path in the repository."""
-    found = _CODE_BLOCK.findall((REPO / page).read_text())
-    return [Block(language, argument, textwrap.dedent(text)) for _, language, argument, text in found]
+    """Return the code blocks of a page, given its path in the repository. Samples of output become part of their commands."""
+    blocks: list[Block] = []
+    for _, language, argument, indented in _CODE_BLOCK.findall((REPO / page).read_text()):
+        text = textwrap.dedent(indented)
+        if (language, argument) == ("text", "output"):
+            assert blocks and blocks[-1].language in ("sh", "bash"), f"{page}: no commands precede this output:\n{text}"
+            blocks[-1] = replace(blocks[-1], samples=(*blocks[-1].samples, text))
+        else:
+            blocks.append(Block(language, argument, text))
+    return blocks
 
 
 def map_example_hosts(cluster_lab: Lab) -> dict[str, str]:
@@ -182,6 +192,8 @@ class Reader:
         output = self.run(self._replace_addresses("".join(lines)), host)
         if token := re.search(r"--token (SWMTKN\S+)", output):
             self._join_token = token[1]
+        for sample in map(self._replace_addresses, block.samples):
+            assert matches_sample(sample, output), f"{self._page} shows:\n{sample}\nbut the output is:\n{output}"
         return output
 
 
