@@ -136,6 +136,7 @@ test-servers: setup
 	packaging/peer
 	packaging/peer sid
 	$(PYTEST) tests/servers
+	OLD_RELEASE=bd34eae9 $(PYTEST) tests/integration/test_mixed_versions.py
 
 test-projects:
 	@packaging/setup databases

@@ -73,6 +73,11 @@ class HostFacts:
     daemon: DaemonFacts | None  # None if shoald does not respond
 
     @property
+    def installed_release(self) -> str:
+        """The name of the current release, or the version that a manual installation last ran."""
+        return self.current_release or self.data_version
+
+    @property
     def is_in_cluster(self) -> bool:
         return bool(self.daemon.address) if self.daemon else self.has_cluster_identity
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from cli.provision.facts import HostFacts
 from cli.provision.findings import ERROR, Finding
 from cli.provision.upgrade.plan import check_installation
-from cli.provision.versions import check_adjacent, check_downgrade
+from cli.provision.versions import check_adjacent, check_downgrade, is_supported_skip
 
 
 class RepairRequest(NamedTuple):
@@ -59,7 +59,8 @@ def plan_repairs(hosts: Sequence[HostFacts], request: RepairRequest) -> tuple[li
 
 
 def _check_reinstallation(facts: HostFacts, request: RepairRequest) -> Iterator[Finding]:
-    installed = facts.current_release or facts.data_version
+    installed = facts.installed_release
     yield from check_installation(facts)
-    yield from check_adjacent(facts.name, installed, request.release)
+    if not (request.is_upgrade and is_supported_skip(installed, request.release)):
+        yield from check_adjacent(facts.name, installed, request.release)
     yield from check_downgrade(facts.name, installed, request.release, is_allowed=request.allow_downgrade)

@@ -46,6 +46,15 @@ def check_downgrade(host: str, installed: str, release: str, *, is_allowed: bool
         yield Finding(host, f"{problem}: {remedy}, or pass --allow-downgrade", ERROR)
 
 
+def is_supported_skip(installed: str, release: str) -> bool:
+    """Return whether `cluster upgrade` may replace `installed` with `release`, although a minor version lies between them."""
+    old = _parse_version(installed)
+    new = _parse_version(release)
+    if old is None or new is None:
+        return False
+    return old.is_final and (old.major, old.minor) == (0, 3) and (new.major, new.minor) == (0, 5)
+
+
 def check_adjacent(host: str, installed: str, release: str) -> Iterator[Finding]:
     """Refuse to skip a minor version, in either direction."""
     old = _parse_version(installed)

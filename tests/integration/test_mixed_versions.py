@@ -23,11 +23,12 @@ from tests.harness.sites import Site
 
 pytestmark = pytest.mark.slow
 
+OLD_RELEASE = os.environ.get("OLD_RELEASE", PREVIOUS_RELEASE)  # `make test-servers` also tries 0.3.0
 SERVE = ("sh", "-c", "echo started on $NODE; mkdir -p /www; echo $NODE >/www/index.html; exec httpd -f -p 80 -h /www")
 VOLUMES = "/shoal/v1/cluster/volumes"
 
 
-def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost], release: str = PREVIOUS_RELEASE) -> None:
+def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost], release: str = OLD_RELEASE) -> None:
     for host in old_hosts:
         host.install(release)
     for host in lab.hosts:

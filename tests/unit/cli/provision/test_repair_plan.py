@@ -28,7 +28,7 @@ def test_only_stopped_or_broken_nodes_need_a_repair(facts: dict[str, Any], expec
     assert needs_repair(debian_host(**facts)) == expected
 
 
-@pytest.mark.parametrize(("release", "message"), [("0.2.0-abc", "--allow-downgrade"), ("0.5.0-abc", "adjacent")])
+@pytest.mark.parametrize(("release", "message"), [("0.2.0-abc", "--allow-downgrade"), ("0.6.0-abc", "adjacent")])
 def test_repair_neither_downgrades_nor_skips_a_release(release: str, message: str) -> None:
     request = RepairRequest(release, is_upgrade=True)
     _, [error] = plan_repairs([debian_host(**NODE, is_broken=True)], request)
@@ -36,6 +36,13 @@ def test_repair_neither_downgrades_nor_skips_a_release(release: str, message: st
 
     [restart], findings = plan_repairs([debian_host(**NODE)], request)
     assert (restart.can_reinstall, findings) == (False, [])
+
+
+@pytest.mark.parametrize("is_upgrade", [True, False])
+def test_only_an_upgrade_repairs_0_3_with_0_5(is_upgrade: bool) -> None:
+    request = RepairRequest("0.5.0-abc", is_upgrade=is_upgrade)
+    _, findings = plan_repairs([debian_host(**NODE, is_broken=True)], request)
+    assert (findings == []) == is_upgrade
 
 
 @pytest.mark.parametrize(
