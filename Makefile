@@ -18,7 +18,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -71,7 +71,7 @@ test-all: test test-remainder
 test-remainder: docs test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-aging test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -135,7 +135,7 @@ test-servers: setup
 	packaging/firewalls
 	packaging/peer
 	packaging/peer sid
-	$(PYTEST) tests/servers
+	$(PYTEST) tests/servers --ignore tests/servers/aging
 	OLD_RELEASE=bd34eae9 $(PYTEST) tests/integration/test_mixed_versions.py
 
 test-projects:
@@ -200,6 +200,15 @@ test-server-life:
 	$(PY) -m tests.databases.operations life --servers 2 --steps $(STEPS)
 	$(PY) -m tests.databases.operations life --servers 3 --steps $(STEPS)
 	$(PYTEST) tests/databases/life
+
+# Runs the guides' procedures in random order on one cluster, on a fresh seed. Then tests that each check can fail.
+PROCEDURES := 100
+test-aging:
+	@packaging/setup databases
+	@packaging/setup browser
+	@packaging/dashboard
+	$(PY) -m tests.servers.aging --steps $(PROCEDURES)
+	$(PYTEST) tests/servers/aging
 
 test-postgres-ha:
 	@packaging/setup vms
