@@ -76,9 +76,6 @@ def prepare_project_images(
     if flags.no_build:
         return ProjectImages(selection.find_prebuilt_images(), {})
 
-    for name in selection.published:
-        image = project.compose["services"][name]["image"]
-        lines.set_status(name, f"using the existing image {image}; pass --build to build it")
     unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
     if unfetched := selection.describe_unfetched():
         lines.finish()

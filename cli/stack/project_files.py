@@ -80,6 +80,11 @@ class ProjectFileSender:
         return [escape_control_chars(note) for note in self._plan.notes]
 
     @property
+    def reported_notes(self) -> list[str]:
+        """The notes that only a preview repeats."""
+        return [escape_control_chars(note) for note in self._plan.reported_notes]
+
+    @property
     def warnings(self) -> list[CheckoutDifference]:
         """The changes that need confirmation."""
         return [

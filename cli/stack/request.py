@@ -149,6 +149,7 @@ def send_deployment(
         warnings += map(CheckoutDifference, describe_replaced_secrets(project, preview()))
 
     if dry_run:
+        notes += files.reported_notes if files else []
         notes += [warning.text for warning in warnings]
         plan = preview()
     else:

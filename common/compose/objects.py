@@ -56,9 +56,7 @@ def translate_network(name: str, entry: dict[str, Any], names: StackContext) -> 
     where = f"networks.{name}"
     config = check_compose_keys(entry, _NETWORK_KEYS, where)
     driver = as_str(config.get("driver"), f"{where}.driver") or "overlay"
-    if driver == "bridge":
-        names.notes.append(f"Ignoring {where}.driver: using overlay, which works on a single node and across nodes")
-    elif driver != "overlay":
+    if driver not in ("overlay", "bridge"):  # an overlay network does a bridge's job, on one node or across several
         raise ComposeError(
             where,
             f"driver {driver!r} is not supported because services require a swarm-scoped network: use overlay, or remove the key",

@@ -297,6 +297,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     - `project_ids`: the `Deployment.project_id` of each of those directories.
     - `unapproved_user`: see manager/state/commit_inputs.py.
+    - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/reported_notes.py).
     """
 
     spec: StackSpec
@@ -314,6 +315,7 @@ class Stack(Object, frozen=True, kw_only=True):
     project_ids: dict[str, str] = {}
     files: dict[str, FilesGeneration] = {}
     unapproved_user: str = ""
+    reported_notes: dict[str, list[str]] = {}
 
     @property
     def current_revision(self) -> Revision:

@@ -61,6 +61,7 @@ MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of r
 class ProjectPathPlan(NamedTuple):
     """Holds the rewritten project, the files to send, and notes for the user.
 
+    `reported_notes` still apply, but an earlier deploy has printed them, so only a preview repeats them.
     `warnings` need confirmation, and `blockers` also stop a script.
     `new_volumes` lists the paths that get their first volume although no setting asks for one.
     """
@@ -68,6 +69,7 @@ class ProjectPathPlan(NamedTuple):
     project: dict[str, dict[str, dict[str, Any]]]
     deliveries: list[FileDelivery]
     notes: list[str]
+    reported_notes: list[str]
     warnings: list[str]
     blockers: list[str]
     new_volumes: list[PathSource]
@@ -131,6 +133,7 @@ class _MountPlanner:
             {section: dict(entries) for section, entries in project.items()},
             deliveries=generations.deliveries,
             notes=generations.notes,
+            reported_notes=[],
             warnings=generations.warnings,
             blockers=generations.blockers,
             new_volumes=[],
@@ -157,8 +160,11 @@ class _MountPlanner:
 
     def _note_unshared_volumes(self) -> None:
         for path, content in DeployedPaths(self._plan.project).contents().items():
-            if content.kind == DATA_PATH and self._moves.current_path(path) not in self._deployed.volumes:
-                self._plan.notes.extend(describe_unshared_volume(self._stack, path))
+            if content.kind != DATA_PATH:
+                continue
+            has_volume = self._moves.current_path(path) in self._deployed.volumes
+            notes = self._plan.reported_notes if has_volume else self._plan.notes
+            notes.extend(describe_unshared_volume(self._stack, path))
 
     def _keep_mounted_images(self) -> None:
         """Give each service the version of a read-only path that it runs. They differ after a partial deploy."""

@@ -50,6 +50,7 @@ from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.ports import check_port_conflicts
 from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths
+from manager.stacks.reported_notes import without_reported_notes
 from manager.stacks.revisions import (
     default_rollback_revision,
     find_stack,
@@ -281,7 +282,9 @@ class StacksApi(Endpoints):
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
             confinement.authorize_changes(view, planned.changes, caller.current_caller())
             planned = with_side_effects(view, planned)
-            return ((), add_capacity_errors_to_plan(view, planned)) if dry_run else (planned.changes, planned.plan)
+            if dry_run:
+                return (), add_capacity_errors_to_plan(view, planned)
+            return planned.changes, without_reported_notes(view, planned.plan)
 
         try:
             return http.json_response(await self._commit_when_volumes_match(build_changes))

@@ -62,6 +62,10 @@ class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
     compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
 
 
+def format_service_note(key: str, text: str) -> str:
+    return f"service {key}: {text}"
+
+
 class DeployRejected(InvalidArgument):
     """Reports all errors found in a project."""
 

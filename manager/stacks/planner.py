@@ -34,9 +34,10 @@ from manager.stacks.partial_deploy import (
     restrict_to_selected_services,
     select_services,
 )
-from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected
+from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.renames import with_rename_fallbacks
+from manager.stacks.reported_notes import record_reported_notes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.rollback import find_migrations, find_skipped_migrations, release_restored_services, without_running
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
@@ -122,6 +123,7 @@ def plan_deploy(
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
+    revised = record_reported_notes(planner.planned_view, revised, prepared.services)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
@@ -307,7 +309,9 @@ class _DeployPlanner:
         # Warnings can compare two services, so collect them after all services are planned.
         for key, spec in () if self.errors else specs.items():
             (admitted,) = self.planned_view.find(Service, "name", spec.name)
-            self.warnings += [f"service {key}: {text}" for text in spec_warnings(self.planned_view, admitted.spec)]
+            self.warnings += [
+                format_service_note(key, text) for text in spec_warnings(self.planned_view, admitted.spec)
+            ]
 
     def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
         plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)

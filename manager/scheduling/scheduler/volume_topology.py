@@ -31,13 +31,11 @@ def find_sole_manager(view: StoreView) -> Node | None:
 
 def replication_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     """Yield a warning for each replicated volume of the service that would lack replicas, could not fail over or syncs slowly."""
-    container = spec.task_template.container_spec
-    mounts = [mount for mount in (container.mounts if container else ()) if has_volume_affinity(spec.mode, mount)]
+    mounts = _find_placed_mounts(spec)
     for mount in mounts:
         volume = _parse_mount_settings(mount)
-        if volume.copies and (problem := _describe_topology_problem(view, spec, volume)):
-            yield f"volume {volume.name} has `copies: {volume.copies}`, but {problem}"
         if volume.copies:
+            yield from _topology_warnings(view, spec, volume)
             yield from _slow_sync_warnings(view, mount)
 
     unreplicated = [mount.source for mount in mounts if _is_unreplicated_by_omission(mount)]
@@ -46,6 +44,20 @@ def replication_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
             f"service {spec.name} cannot fail over, because volume {summarize_names(unreplicated)} has no replica: "
             "set `copies` on it too, or `empty: allowed` if its data is disposable"
         )
+
+
+def two_server_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    """Yield those of `replication_warnings` whose only cause is that the cluster has two servers."""
+    if view.count(Node) != 2:
+        return
+    for volume in map(_parse_mount_settings, _find_placed_mounts(spec)):
+        if volume.copies and len(_find_eligible_nodes(view, _find_users(view, spec, volume))) == 2:
+            yield from _topology_warnings(view, spec, volume)
+
+
+def _find_placed_mounts(spec: ServiceSpec) -> list[Mount]:
+    container = spec.task_template.container_spec
+    return [mount for mount in (container.mounts if container else ()) if has_volume_affinity(spec.mode, mount)]
 
 
 def _is_unreplicated_by_omission(mount: Mount) -> bool:
@@ -66,10 +78,23 @@ def _parse_mount_settings(mount: Mount) -> VolumePlacementSpec:
         return VolumePlacementSpec(name=mount.source)
 
 
-def _describe_topology_problem(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> str:
+def _find_users(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> list[ServiceSpec]:
     others = (service.spec for service, _ in services_pinned_to_volume(view, volume.name))
-    users = [spec, *(other for other in others if other.name != spec.name)]
-    nodes = [n for n in view.all(Node) if all(node_satisfies_placement(n, user.task_template) for user in users)]
+    return [spec, *(other for other in others if other.name != spec.name)]
+
+
+def _find_eligible_nodes(view: StoreView, users: Sequence[ServiceSpec]) -> list[Node]:
+    return [n for n in view.all(Node) if all(node_satisfies_placement(n, user.task_template) for user in users)]
+
+
+def _topology_warnings(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> Iterator[str]:
+    if problem := _describe_topology_problem(view, spec, volume):
+        yield f"volume {volume.name} has `copies: {volume.copies}`, but {problem}"
+
+
+def _describe_topology_problem(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> str:
+    users = _find_users(view, spec, volume)
+    nodes = _find_eligible_nodes(view, users)
     if len(nodes) <= volume.copies:
         outcome = f"only {len(nodes) - 1} can be created" if len(nodes) > 1 else "no replica can be created"
         return f"{outcome}: {_describe_node_shortage(view, users, len(nodes))}"

@@ -88,7 +88,7 @@ def test_a_bridge_becomes_an_overlay() -> None:
     network = translated.networks["default"]
     assert (translated.errors, network["Driver"]) == ([], "overlay")
     assert network["Options"] == {"com.docker.network.driver.mtu": "1400"}
-    assert [note.partition(": ")[0] for note in translated.notes] == ["Ignoring networks.default.driver"]
+    assert translated.notes == []
 
 
 @pytest.mark.parametrize(

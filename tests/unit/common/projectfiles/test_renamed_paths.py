@@ -131,7 +131,15 @@ def test_the_first_deploy_of_a_path_outside_the_project_says_what_is_not_shared(
     directory = checkout(tmp_path / "project", {"web": ["..:/www", "./logs:/logs"]})
     first = plan(directory)
     assert "other stacks that mount this directory do not see its data" in first.notes[0]
-    assert plan(directory, after(first)).notes == []
+    repeated = plan(directory, after(first))
+    assert (repeated.notes, repeated.reported_notes) == ([], first.notes)
+
+
+def test_a_path_outside_the_project_is_noted_by_the_deploy_that_adds_it(tmp_path):
+    first = plan(checkout(tmp_path / "project", {"web": ["./logs:/logs"]}))
+    assert first.notes == []
+    (note,) = plan(checkout(tmp_path / "project", {"web": ["./logs:/logs", "../data:/data"]}), after(first)).notes
+    assert note.startswith("../data is in a volume that belongs to stack")
 
 
 def mounted_roots(planned):

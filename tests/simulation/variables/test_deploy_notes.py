@@ -1,0 +1,36 @@
+"""Checks which notes the real CLI prints for a first deploy, a repeated one and a plan."""
+
+from tests.simulation.variables.checkout import Checkout
+
+PROJECT = """
+networks:
+  default: {driver: bridge}
+volumes:
+  cache:
+services:
+  web: {image: shop/web, scale: 2, volumes: ["cache:/cache"]}
+"""
+WITH_OUTSIDE_PATH = """
+  tool: {image: shop/tool, scale: 0, volumes: ["~/shoal-uploads:/uploads"]}
+x-shoal:
+  paths: {~/shoal-uploads: {content: data}}
+"""
+OUTSIDE_PATH = "~/shoal-uploads is in a volume that belongs to stack shop"
+SHARED_VOLUME = "2 tasks write to volume shop_cache concurrently"
+
+
+def test_notes_appear_when_they_first_apply_and_in_every_plan(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": PROJECT})
+    first = laptop.shoal("up --wait")
+    assert SHARED_VOLUME in first
+    assert "driver" not in first
+
+    laptop.write({"compose.yaml": PROJECT + WITH_OUTSIDE_PATH})
+    changed = laptop.shoal("up --wait")
+    assert OUTSIDE_PATH in changed
+    assert SHARED_VOLUME not in changed
+
+    assert "volume" not in laptop.shoal("up --wait")
+    plan = laptop.shoal("plan")
+    assert OUTSIDE_PATH in plan
+    assert SHARED_VOLUME in plan
