@@ -1,16 +1,35 @@
-"""Checks that the GitHub Actions workflow and the Makefile agree. `make test-workflow` checks the workflow's syntax."""
+"""Checks that the GitHub Actions workflows and the Makefile agree. `make test-workflow` checks the workflows' syntax."""
 
 import re
 from pathlib import Path
+from typing import Any
 
 import yaml
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
 
-def test_workflow_runs_the_targets_of_test_all() -> None:
-    prerequisites = re.findall(r"^test-(?:all|remainder):(.*)", (REPOSITORY / "Makefile").read_text(), re.MULTILINE)
-    targets = set(" ".join(prerequisites).split()) - {"test-remainder"}
+def list_prerequisites(target: str) -> set[str]:
+    [line] = re.findall(rf"^{target}:(.*)", (REPOSITORY / "Makefile").read_text(), re.MULTILINE)
+    return set(line.split())
 
-    workflow = yaml.safe_load((REPOSITORY / ".github/workflows/ci.yml").read_text())
-    assert set(workflow["jobs"]["test"]["strategy"]["matrix"]["target"]) == targets
+
+def load_workflow(name: str) -> dict[str, Any]:
+    """Keep every scalar as text, because YAML would read the key `on` as a boolean."""
+    return yaml.load((REPOSITORY / ".github/workflows" / name).read_text(), yaml.BaseLoader)
+
+
+def test_workflow_runs_the_targets_of_test_all() -> None:
+    targets = (list_prerequisites("test-all") | list_prerequisites("test-remainder")) - {"test-remainder"}
+
+    job = load_workflow("ci.yml")["jobs"]["test"]
+    assert set(job["strategy"]["matrix"]["target"]) == targets
+
+
+def test_scheduled_workflow_runs_the_targets_of_test_release() -> None:
+    workflow = load_workflow("release-tests.yml")
+    assert workflow["on"]["schedule"]
+
+    job = workflow["jobs"]["test"]
+    assert set(job["strategy"]["matrix"]["target"]) == list_prerequisites("test-release")
+    assert job["container"]["options"] == load_workflow("ci.yml")["jobs"]["test"]["container"]["options"]
