@@ -42,10 +42,9 @@ dashboard:
 	@packaging/dashboard
 
 # Builds the manual as a site, and fails on broken links and anchors.
-docs: setup
-	[ -x .venv/docs/bin/pip ] || $(PY) -m venv .venv/docs
-	$(CONSTRAINTS) .venv/docs/bin/pip install --quiet --disable-pip-version-check zensical
-	$(PY) -m docs.stage_site
+docs:
+	@packaging/setup docs
+	.venv/docs/bin/python -m docs.stage_site
 	.venv/docs/bin/zensical build --strict --config-file build/docs/mkdocs.yml
 	@echo "To read it, run: python3 -m http.server --bind 127.0.0.1 --directory build/docs/site"
 
