@@ -19,6 +19,7 @@ DEFAULT_ROOT = "/var/lib/shoal"
 DEFAULT_STATE = "/run/shoal"
 DEFAULT_GROUP = "shoal"
 DEFAULT_REGISTRY_PORT = 5000
+_DEFAULT_REGISTRY_ADDRESS = f"localhost:{DEFAULT_REGISTRY_PORT}"
 
 
 def group_id(name: str) -> int | None:
@@ -113,7 +114,7 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     peers_port: int = 7946  # TCP, for the cluster's other nodes
     managers_reach: str = "tasks"  # containers on this node that managers can access: tasks or all
     # listen addresses of the cluster's registry, or off
-    registry: list[str] = msgspec.field(default_factory=lambda: [f"localhost:{DEFAULT_REGISTRY_PORT}"])
+    registry: list[str] = msgspec.field(default_factory=lambda: [_DEFAULT_REGISTRY_ADDRESS])
     registry_users: str = ""  # for non-loopback access: an htpasswd -B file, then a certificate and key
     registry_cert: str = ""
     registry_key: str = ""
@@ -170,6 +171,11 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     def manager_socket(self) -> Path:
         """Return the path of the UNIX socket on which the manager process serves cluster endpoints and worker sessions."""
         return self.state / "manager.sock"
+
+    @property
+    def registry_listeners(self) -> list[str]:
+        """Return the entries of `registry` to listen on. A development node leaves the default port to applications."""
+        return [address for address in self.registry if not (self.dev and address == _DEFAULT_REGISTRY_ADDRESS)]
 
     @property
     def registry_socket(self) -> Path:

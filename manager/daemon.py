@@ -145,7 +145,8 @@ async def _serve(
             tls_routes = tls_port_routes(backend, context, migration, metrics, tickets)
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
             peer_app.on_shutdown.append(dispatcher.close_all_sessions)
-            await stack.enter_async_context(serve_peers(peer_app, identity.listen, tls))
+            if not settings.dev:  # no other node can join a development node
+                await stack.enter_async_context(serve_peers(peer_app, identity.listen, tls))
             # A member with a new address serves before it is registered, because it may have to renew its certificate first.
             group.create_task(backend.join(), name="join")
             await backend.wait_until_member()

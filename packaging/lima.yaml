@@ -18,15 +18,6 @@ containerd:
   system: false
   user: false
 
-# Lima forwards all other listening ports, including published ones, to localhost. These two are for other nodes only.
-portForwards:
-  - guestIP: 0.0.0.0
-    guestPort: 2377
-    ignore: true
-  - guestIP: 0.0.0.0
-    guestPort: 7946
-    ignore: true
-
 message: |
   To install Shoal in this virtual machine, add this line at the top of ~/.ssh/config:
 
@@ -34,4 +25,4 @@ message: |
 
   Then run:
 
-      shoal cluster create lima-{{.Name}}
+      shoal cluster create --dev lima-{{.Name}}

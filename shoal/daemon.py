@@ -29,6 +29,7 @@ from common.log import configure_logging
 from common.masking import mask_nested_credentials, mask_process_command_line
 from common.settings import DaemonSettings, decode_settings, encode_settings
 from shoal import data_format, memory
+from shoal.development import check_can_be_development_node
 from shoal.directory_lock import ROOT_MODE, STATE_MODE, lock_directory
 from shoal.live_upgrade import check_live_upgrade
 from shoal.settings import load_settings
@@ -46,6 +47,7 @@ def main(argv: Sequence[str]) -> int:
         settings, check = load_settings(argv)
         mask_process_command_line()
         check_live_upgrade(settings)
+        check_can_be_development_node(settings)
         if check:
             masked = msgspec.json.encode(mask_nested_credentials(msgspec.json.decode(encode_settings(settings))))
             sys.stdout.write(msgspec.json.format(masked, indent=2).decode() + "\n")

@@ -152,7 +152,8 @@ class WorkerDaemon:
     def __init__(self, settings: DaemonSettings, membership: NodeMembership, manager: LocalManagerClient) -> None:
         self._settings, self._membership, self._manager = settings, membership, manager
         self._events = events = EventBus()
-        self._peers, self._peer_server = PeerClient(membership), PeerServer(settings.peers_port, membership)
+        self._peers = PeerClient(membership)
+        self._peer_server = PeerServer(settings.peers_port, membership, is_enabled=not settings.dev)
         self._runtime = runtime = ConmonRuntime(settings)
         index, user_namespace, layout = ContainerIndex(), UserNamespace(settings), ImageStorageLayout(settings.root)
         layers, users_of = LayerStore(layout), partial(find_user_namespace, index, user_namespace)

@@ -7,6 +7,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
+from cli.api.node_info import is_development_node
 from cli.provision.remote import RemoteHost
 
 
@@ -26,6 +27,7 @@ class DaemonFacts:
     address: str = ""  # advertised to other nodes; empty on a standalone node
     is_manager: bool = False
     is_locked: bool = False
+    is_development: bool = False
     cluster_labels: dict[str, str] = field(default_factory=dict)  # known only to managers
     object_kinds: tuple[str, ...] = ()  # what joining would delete from a standalone node, such as "services"
 
@@ -63,6 +65,7 @@ class HostFacts:
     shoald: str  # the executable in the systemd unit
     custom_unit_file: str = ""  # a unit or drop-in that gives shoald flags or another executable
     has_unfinished_upgrade: bool = False
+    has_dev_setting: bool = False  # in the configuration file
     is_broken: bool = False  # systemd has no installation that it could start
     data_version: str = ""  # of the Shoal that last wrote to the data directory
     has_running_containers: bool = False
@@ -80,6 +83,10 @@ class HostFacts:
     @property
     def is_in_cluster(self) -> bool:
         return bool(self.daemon.address) if self.daemon else self.has_cluster_identity
+
+    @property
+    def is_development(self) -> bool:
+        return self.daemon.is_development if self.daemon else self.has_dev_setting
 
     @property
     def probe_python(self) -> str:
@@ -143,6 +150,7 @@ def parse_facts(name: str, output: str) -> HostFacts:
         shoald=first("shoald"),
         custom_unit_file=first("custom_unit"),
         has_unfinished_upgrade=bool(first("unfinished_upgrade")),
+        has_dev_setting=bool(first("development")),
         is_broken=bool(first("broken")),
         data_version=first("data_version"),
         has_running_containers=bool(first("running_containers")),
@@ -162,6 +170,7 @@ def parse_daemon_info(info: dict[str, Any], object_kinds: tuple[str, ...] = ()) 
         address=swarm.get("NodeAddr", ""),
         is_manager=bool(swarm.get("ControlAvailable")),
         is_locked=swarm.get("LocalNodeState") == "locked",
+        is_development=is_development_node(info),
         cluster_labels=((swarm.get("Cluster") or {}).get("Spec") or {}).get("Labels") or {},
         object_kinds=object_kinds,
     )

@@ -40,6 +40,7 @@ class ClusterFormation:
         self._is_encrypted = survey.cluster.is_encrypted
         self._address_change = survey.address_change
         self._volume_pool = survey.volume_pool
+        self._is_development = survey.is_development
         self._bundle = bundle
         self._manager = manager
         self._progress = progress
@@ -108,7 +109,9 @@ class ClusterFormation:
         if Step.STAGE in plan.steps:
             install.stage_release(host, self._bundle, report)
         if Step.ACTIVATE in plan.steps:
-            install.activate_release(host, self._bundle.name, self._volume_pool, report)
+            install.activate_release(
+                host, self._bundle.name, self._volume_pool, report, is_development=self._is_development
+            )
         install.grant_socket_access(host, plan.facts, report)
         install.wait_for_daemon(host, report)
         report("Shoal is running")

@@ -98,6 +98,7 @@ shoal_facts() {
     [ ! -e "$UNIT" ] || echo "shoald=$(unit_executable)"
     grep -ls '^ExecStart=.*shoald"\{0,1\}  *[^ ]' "$UNIT" | sed 's/^/custom_unit=/'
     grep -ls '^ExecStart=' "$UNIT".d/*.conf | sed 's/^/custom_unit=/'
+    ! grep -qs '^dev *= *true' /etc/shoal/shoald.toml || echo "development=yes"
     [ ! -d "$BASE/rollback" ] || echo "unfinished_upgrade=yes"
     ! has_cluster_identity || echo "cluster_identity=yes"
     info=$(local_shoal info --format '{{json .}}') || return 0
@@ -211,11 +212,12 @@ stage() {
     rm -f "$release.zip"
 }
 
-# Starts a staged release, optionally with a volume pool. The link `current` changes last, so it proves that the setup has finished.
+# Starts a staged release, optionally with a volume pool and a setup flag.
+# The link `current` changes last, so it proves that the setup has finished.
 activate() {
     prepare_apt
     report "installing packages and starting shoald"
-    "$BASE/releases/$1/bin/shoald" setup --yes ${2:+"--volume-pool=$2"}
+    "$BASE/releases/$1/bin/shoald" setup --yes ${2:+"--volume-pool=$2"} ${3:+"$3"}
     mkdir -p /usr/local/bin
     replace_link "$BASE/current/bin/shoal" /usr/local/bin/shoal
     replace_link "$BASE/current/bin/shoald" /usr/local/bin/shoald

@@ -45,9 +45,10 @@ def stage_release(host: RemoteHost, bundle: ReleaseBundle, report: Report) -> No
         raise CliError(f"{error.message}\n  {remedy}") from None
 
 
-def activate_release(host: RemoteHost, name: str, volume_pool: str, report: Report) -> None:
+def activate_release(host: RemoteHost, name: str, volume_pool: str, report: Report, *, is_development: bool) -> None:
     """Set the host up with a staged release, and restart shoald. This does not wait for the daemon to respond."""
-    host.run_step("activate", name, volume_pool, report=report)
+    flags = ["--dev"] if is_development else []
+    host.run_step("activate", name, volume_pool, *flags, report=report)
 
 
 def grant_socket_access(host: RemoteHost, facts: HostFacts, report: Report) -> None:

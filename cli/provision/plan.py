@@ -156,14 +156,21 @@ def _count(hosts: Sequence[HostPlan], *steps: Step) -> int:
 
 
 def plan_steps(
-    facts: HostFacts, cluster: ClusterFacts, release: str, *, is_manager: bool, is_first_node: bool
+    facts: HostFacts,
+    cluster: ClusterFacts,
+    release: str,
+    *,
+    is_manager: bool,
+    is_first_node: bool,
+    is_development: bool = False,
 ) -> Iterator[Step]:
     """Yield the steps that the host still needs. A node keeps its release: only `cluster upgrade` restarts nodes safely."""
     node = cluster.find_node(facts.node_id)
     if node is None:
         if release not in facts.releases:
             yield from [Step.INSTALL_PYTHON, Step.STAGE] if python_packages(facts) else [Step.STAGE]
-        if facts.current_release != release or facts.daemon is None or facts.is_broken:
+        is_running = facts.current_release == release and facts.daemon is not None and not facts.is_broken
+        if not is_running or (is_development and not facts.is_development):
             yield Step.ACTIVATE
     if not facts.can_use_socket:
         yield Step.GRANT_ACCESS

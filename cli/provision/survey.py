@@ -38,6 +38,7 @@ class JoinRequest:
     manager_login: SshDestination | None = None  # if `manager` is reached over SSH
     manages_firewalls: bool = True
     volume_pool: str = AUTO
+    is_development: bool = False
     manager_count: int | None = None
     encryption: bool | None = None  # by default, a new cluster is encrypted and an existing one is unchanged
     address_selectors: Mapping[str, str] = field(default_factory=dict)  # by host name; see addresses.list_candidates
@@ -53,6 +54,7 @@ class Survey:
     has_provisional_addresses: bool  # the network checks must be repeated after the firewall changes
     address_change: AddressChange | None = None
     volume_pool: str = AUTO
+    is_development: bool = False
 
 
 class HostInspection(NamedTuple):
@@ -113,13 +115,30 @@ def survey_hosts(
     for facts in all_facts:
         is_manager = facts.name in managers
         is_first_node = facts.name == first_node
-        steps = plan.plan_steps(facts, cluster, request.release, is_manager=is_manager, is_first_node=is_first_node)
+        steps = plan.plan_steps(
+            facts,
+            cluster,
+            request.release,
+            is_manager=is_manager,
+            is_first_node=is_first_node,
+            is_development=request.is_development,
+        )
         plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps), former.get(facts.name)))
     findings += _check_downgrades(request, plans)
     findings += check_volume_pools(hosts, plans, request.volume_pool)
     raise_errors(findings, outcome)
     warnings = [*findings, *network_findings, *plan.check_cluster(plans, cluster, request.release)]
-    return Survey(hosts, plans, warnings, cluster, firewalls, is_provisional, address_change, request.volume_pool)
+    return Survey(
+        hosts,
+        plans,
+        warnings,
+        cluster,
+        firewalls,
+        is_provisional,
+        address_change,
+        request.volume_pool,
+        request.is_development,
+    )
 
 
 def _check_systems(all_facts: Sequence[HostFacts]) -> Iterator[Finding]:
@@ -139,7 +158,8 @@ def _check_can_join(
 ) -> Iterator[Finding]:
     for facts in all_facts:
         yield from plan.check_membership(facts, cluster, is_first_node=facts.name == first_node)
-        yield from checks.check_ports(facts, ports.get(facts.name, ()))
+        if not request.is_development:
+            yield from checks.check_ports(facts, ports.get(facts.name, ()))
     if not all(facts.is_in_cluster for facts in all_facts):
         yield from check_cluster_release(cluster)
     yield from check_encryption(all_facts, cluster, request.encryption)
@@ -164,7 +184,7 @@ def _inspect_only_node(request: JoinRequest, cluster: ClusterFacts, listed: Sequ
 def _plan_firewalls(
     request: JoinRequest, hosts: Mapping[str, RemoteHost], all_facts: Sequence[HostFacts], cluster: ClusterFacts
 ) -> dict[str, FirewallPlan]:
-    if not request.manages_firewalls:
+    if not request.manages_firewalls or request.is_development:
         return {}
     # Any node may be promoted later, and any cluster may switch to encryption.
     ports = plan.required_ports(True, replace(cluster, is_encrypted=True))
@@ -181,4 +201,4 @@ def _find_own_cluster(
         cluster = gather_cluster_facts(hosts[first.name].daemon)
         if plan.is_resumable(all_facts, cluster):
             return cluster
-    return ClusterFacts(is_encrypted=request.encryption is not False)
+    return ClusterFacts(is_encrypted=request.encryption is not False and not request.is_development)

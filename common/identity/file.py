@@ -24,9 +24,15 @@ _decode = msgspec.json.Decoder(NodeIdentity).decode
 
 def is_in_cluster(root: Path) -> bool:
     """Return whether the node with data directory `root` has joined a cluster or run `swarm init`."""
+    identity = read_stored_identity(root)
+    return identity is not None and bool(identity.cluster_id)
+
+
+def read_stored_identity(root: Path) -> NodeIdentity | None:
+    """Return the identity without creating one, or None if it is missing or unreadable."""
     with suppress(OSError, msgspec.DecodeError):
-        return bool(_decode((root / IDENTITY_PATH).read_bytes()).cluster_id)
-    return False
+        return _decode((root / IDENTITY_PATH).read_bytes())
+    return None
 
 
 class NodeIdentityFile:

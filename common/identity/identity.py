@@ -53,6 +53,7 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     has_stale_manager_state: bool = msgspec.field(name="remains", default=False)
     backup_id: str = ""  # this and the next field are as in Cluster
     is_rehearsal: bool = False
+    is_only_node: bool | None = None  # of its cluster; None until a manager has reported that
 
     @property
     def renew_at(self) -> float:

@@ -156,6 +156,11 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     from_backup: bool = False
     devices: list[str] | None = None
 
+    @property
+    def serves_automatic_routes(self) -> bool:
+        """Whether its proxy takes ports 80 and 443 for `localhost` routes that no project declares."""
+        return not (self.is_server or self.is_development)
+
 
 class NodeShutdown(Spec, frozen=True, kw_only=True):
     """Records a clean shutdown of a node's host, until its next daemon connects.

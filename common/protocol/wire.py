@@ -459,6 +459,7 @@ class MembershipUpdate(Message, frozen=True, kw_only=True, tag="Membership"):
     - `grant_key`: verifies grants (common/auth/grants.py). Grants from the recently `removed` nodes are rejected.
     - `network_keys`: an increase requests new keys for encrypted networks.
     - `cluster_key`: the digest of a cluster key. A manager that lacks the key must fetch it with a new certificate.
+    - `is_only_node`: the cluster has no other node; None from an earlier release.
     """
 
     role: str
@@ -471,6 +472,7 @@ class MembershipUpdate(Message, frozen=True, kw_only=True, tag="Membership"):
     removed: list[str] = []
     network_keys: int = 0
     cluster_key: str = ""
+    is_only_node: bool | None = None
 
 
 class Complete(Message, frozen=True, kw_only=True):

@@ -243,7 +243,7 @@ class Dispatcher:
         return {node_id: session.endpoint_acks for node_id, session in self._sessions.items()}
 
     def _mark_membership(self, change: ObjectChange) -> None:
-        if affects_all_members(change):
+        if affects_all_members(change) or self._context.memberships.is_second_node_added(change):
             self._context.memberships.invalidate()
             for session in self._sessions.values():
                 session.mark_membership_dirty()

@@ -105,7 +105,7 @@ def _ingress_ports(service: Service) -> list[PortConfig]:
 
 
 def without_automatic_route(view: StoreView, endpoint: ServiceEndpoint) -> ServiceEndpoint:
-    """Return the endpoint for a server, which must not take ports 80 and 443 for a route that no user asked for."""
+    """Return the endpoint for a node that must not take ports 80 and 443 for a route that no user asked for."""
     service = view.get(Service, endpoint.service_id)
     explicit = {route.host_path for route in explicit_web_routes(service.spec)} if service else set()
     routes = [route for route in endpoint.web if route.host_path in explicit or not is_localhost_name(route.host)]

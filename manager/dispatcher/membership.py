@@ -28,9 +28,14 @@ class MembershipUpdateBuilder:
         self._grant_key = grant_key
         self._managers: list[str] | None = None
         self._removed: list[str] = []  # cached together with `_managers`
+        self._has_reported_only_node = False
 
     def invalidate(self) -> None:
         self._managers = None
+        self._has_reported_only_node = False
+
+    def is_second_node_added(self, change: ObjectChange) -> bool:
+        return self._has_reported_only_node and change.before is None and isinstance(change.after, Node)
 
     def for_node(self, node_id: str, *, locked: bool = False) -> wire.MembershipUpdate | None:
         """Return a node's update, or None if the node is deleted or the cluster is an uninitialized single node.
@@ -42,6 +47,8 @@ class MembershipUpdateBuilder:
         if node is None or cluster is None or cluster.root_ca is None:
             return None
         role = removal.effective_role(node)
+        is_only_node = view.count(Node) == 1
+        self._has_reported_only_node |= is_only_node
         return wire.MembershipUpdate(
             role=role,
             managers=self._manager_addresses(view),
@@ -53,6 +60,7 @@ class MembershipUpdateBuilder:
             grant_key=self._grant_key(node_id),
             removed=self._removed,
             network_keys=cluster.network_keys,
+            is_only_node=is_only_node,
         )
 
     def _manager_addresses(self, view: StoreView) -> list[str]:

@@ -96,9 +96,9 @@ class NodeAssignments:
         on_close: Callable[[str], None],
         features: Collection[str] = SUPPORTED_FEATURES,
         *,
-        is_server: bool = False,
+        serves_automatic_routes: bool = True,
     ) -> None:
-        self._is_server = is_server
+        self._serves_automatic_routes = serves_automatic_routes
         self.node_id = node_id
         self.close = on_close
         self._subscriptions = subscriptions
@@ -249,7 +249,7 @@ class NodeAssignments:
     def _desired_endpoint(self, view: StoreView, id: str) -> object:
         on_network = id.partition("/")[2] in self._sent["networks"]
         endpoint = self._subscriptions.endpoint(view, id) if on_network else None
-        if endpoint and endpoint.web and self._is_server:
+        if endpoint and endpoint.web and not self._serves_automatic_routes:
             endpoint = endpoints.without_automatic_route(view, endpoint)
         if endpoint and endpoint.holds_ports and not self._supports_backend_ports:
             endpoint = replace(endpoint, holds_ports=False)

@@ -95,7 +95,7 @@ class WorkerSession:
             self._schedule_flush,
             self.close,
             hello.description.features,
-            is_server=hello.description.is_server,
+            serves_automatic_routes=hello.description.serves_automatic_routes,
         )
         self.endpoint_acks = EndpointAcks(lambda: not self._sequence or self._assignments.has_dirty_endpoints)
         self._control_queue: deque[wire.FromManager] = deque()

@@ -1,4 +1,4 @@
-"""Lists the routes to show to users. Servers do not serve automatic `localhost` routes (manager/dispatcher/endpoints.py)."""
+"""Lists the routes to show to users. Servers and development nodes do not serve automatic `localhost` routes."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ from manager.store.base import StoreView
 
 
 def served_web_routes(view: StoreView, spec: ServiceSpec) -> tuple[WebRoute, ...]:
-    has_only_servers = 0 < view.size(Node, "server", "true") == view.count(Node)
-    return explicit_web_routes(spec) if has_only_servers else all_web_routes(spec)
+    is_declared_only = 0 < view.size(Node, "declared routes only", "true") == view.count(Node)
+    return explicit_web_routes(spec) if is_declared_only else all_web_routes(spec)

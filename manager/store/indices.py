@@ -292,7 +292,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda node: (str(node.description.proxy_listen.https_port),)
         ),
         "standby_error": _index_on("description.standby_errors")(lambda node: node.description.standby_errors),
-        "server": _index_on("description.is_server")(lambda node: ("true",) if node.description.is_server else ()),
+        "declared routes only": _index_on("description.is_server", "description.is_development")(
+            lambda node: () if node.description.serves_automatic_routes else ("true",)
+        ),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
         "anonymous_volume": _index_on("description.anonymous_volumes")(

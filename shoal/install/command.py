@@ -8,10 +8,15 @@ import shlex
 import sys
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from common.development import DEVELOPMENT_NOTE
 from common.errors import ShoalError
-from common.settings import DEFAULT_GROUP, DEFAULT_ROOT
+from common.settings import DEFAULT_GROUP, DEFAULT_ROOT, DaemonSettings
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, parse_volume_pool
+from shoal.development import check_can_be_development_node
 from shoal.install import firewall, steps
+from shoal.install.development import choose_development_pool, plan_dev_setting
 from shoal.install.teardown import plan_teardown
 from shoal.live_upgrade import check_live_upgrade
 from shoal.settings import load_settings, read_configured_settings
@@ -29,6 +34,8 @@ def main(argv: Sequence[str]) -> int:
     args = _parse_arguments(argv)
     try:
         plan = _plan_steps(args)
+        if not args.remove and _read_resulting_settings(args).dev:
+            _print_line(DEVELOPMENT_NOTE)
         if not args.yes:
             _print_plan(plan, argv, installs=not (args.remove or args.firewall))
             return 0
@@ -63,13 +70,31 @@ def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:
         raise ShoalError("--teardown requires --remove, and cannot be combined with --firewall")
     if args.delete_data and not args.teardown:
         raise ShoalError("--delete-data requires --remove --teardown")
+    if args.firewall and args.remove:
+        return [*firewall.plan_removal()]
     if args.firewall:
-        return [*(firewall.plan_removal() if args.remove else firewall.plan_rules())]
+        return [*firewall.plan_rules(outbound_only=read_configured_settings().dev)]
     if args.remove:
         teardown = plan_teardown(load_settings([])[0], delete_data=args.delete_data) if args.teardown else ()
         return [*steps.plan_uninstall(), *(() if args.no_firewall else firewall.plan_removal()), *teardown]
-    check_live_upgrade(read_configured_settings())
-    return [*firewall.plan_initial_rules(opt_out=args.no_firewall), *steps.plan_install(args.volume_pool)]
+    return _plan_installation(args)
+
+
+def _plan_installation(args: argparse.Namespace) -> list[steps.SetupStep]:
+    settings = _read_resulting_settings(args)
+    check_live_upgrade(settings)
+    check_can_be_development_node(settings)
+    volume_pool = choose_development_pool(args.volume_pool) if settings.dev else args.volume_pool
+    return [
+        *plan_dev_setting(args.dev, is_set=read_configured_settings().dev),
+        *firewall.plan_initial_rules(opt_out=args.no_firewall, outbound_only=settings.dev),
+        *steps.plan_install(volume_pool),
+    ]
+
+
+def _read_resulting_settings(args: argparse.Namespace) -> DaemonSettings:
+    settings = read_configured_settings()
+    return settings if args.dev is None else replace(settings, dev=args.dev)
 
 
 def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
@@ -81,6 +106,8 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(str(error))
     if args.volume_pool != AUTO and (args.remove or args.firewall):
         parser.error("--volume-pool cannot be combined with --remove or --firewall")
+    if args.dev is not None and (args.remove or args.firewall):
+        parser.error("--dev and --no-dev cannot be combined with --remove or --firewall")
     return args
 
 
@@ -97,6 +124,11 @@ def _parser() -> argparse.ArgumentParser:
         "--remove",
         action="store_true",
         help="Remove the systemd unit, the group, the sysctl file and the firewall rules, but keep all data",
+    )
+    parser.add_argument(
+        "--dev",
+        action=argparse.BooleanOptionalAction,
+        help="Make this a development node, such as a laptop, or a regular node again (default: keep the current choice)",
     )
     parser.add_argument("--volume-pool", default=AUTO, metavar="POOL", help=VOLUME_POOL_HELP)
     parser.add_argument(

@@ -17,7 +17,7 @@ _MANAGER_PORT = 2377
 _VXLAN_PORT = 4789
 
 
-def plan_initial_rules(*, opt_out: bool) -> Iterator[SetupStep]:
+def plan_initial_rules(*, opt_out: bool, outbound_only: bool) -> Iterator[SetupStep]:
     """Yield the firewall step of a first installation. An upgrade never opens ports.
 
     Neither does a host without systemd, which may be a chroot that shares another system's network.
@@ -27,24 +27,28 @@ def plan_initial_rules(*, opt_out: bool) -> Iterator[SetupStep]:
     if opt_out:
         yield SetupStep(f"write {config.CONFIG_FILE}, to leave the firewall unchanged", sync.opt_out)
     else:
-        yield from plan_rules()
+        yield from plan_rules(outbound_only=outbound_only)
 
 
-def plan_rules() -> Iterator[SetupStep]:
+def plan_rules(*, outbound_only: bool) -> Iterator[SetupStep]:
     """Yield the step that adds the rules. shoald adds the ports that differ from the defaults."""
     settings = DaemonSettings()
     tcp_ports = (settings.web_http_port, settings.web_https_port, _MANAGER_PORT, settings.peers_port)
     ports = [*(f"{port}/tcp" for port in tcp_ports), f"{settings.wireguard_port}/udp"]
     if not _is_udp_port_in_use(_VXLAN_PORT):  # opening it could expose the overlay networks of Docker Swarm
         ports.append(f"{_VXLAN_PORT}/udp")
-    is_enabled, commands, restricted = sync.preview_enable(ports)
+    is_enabled, commands, restricted = sync.preview_enable(ports, outbound_only=outbound_only)
     stored = config.load_config()
     ignores_allow_lists = stored is not None and stored.restricted_ports is None
     if commands or ignores_allow_lists or not is_enabled:
         opened = ", ".join(port for port in ports if port not in restricted) or "no ports"
-        summary = f"allow container traffic, VXLAN between nodes, and {opened} in any current or future firewall"
+        if outbound_only:
+            summary = "let containers connect out through any current or future firewall, without opening a port"
+        else:
+            summary = f"allow container traffic, VXLAN between nodes, and {opened} in any current or future firewall"
         notes = [describe_restricted_ports(restricted)] if restricted else []
-        yield SetupStep(_describe(summary, [*commands, *notes]), partial(sync.enable, ports))
+        enable = partial(sync.enable, ports, outbound_only=outbound_only)
+        yield SetupStep(_describe(summary, [*commands, *notes]), enable)
 
 
 def plan_removal() -> Iterator[SetupStep]:

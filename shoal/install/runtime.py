@@ -6,14 +6,10 @@ import os
 import re
 import shutil
 import subprocess
-from pathlib import Path
 
-from common.fs.durable import write_file_atomically
-from common.fs.textfiles import read_text
 from common.host.requirements import HostRequirement
 
 RUNC = HostRequirement("runc", "runs containers", "runc", "runc", essential=True)
-RUNC_SETTING = 'runtime = "runc"'
 _MIN_CRUN_MAJOR_VERSION = 1  # 0.17, from Ubuntu 22.04 and Debian 11, cannot load the default seccomp profile
 
 
@@ -27,15 +23,6 @@ def should_use_runc() -> bool:
     if version is not None:
         return version < _MIN_CRUN_MAJOR_VERSION
     return RUNC.is_installed and not shutil.which("dnf")  # Fedora and RHEL have a recent crun
-
-
-def store_runc_setting(config_file: Path) -> None:
-    """Add the setting at the top of the file, where it is outside all TOML tables."""
-    config_file = config_file.resolve()
-    config_file.parent.mkdir(parents=True, exist_ok=True)
-    config_file.touch(mode=0o644)
-    content = f"{RUNC_SETTING}\n{read_text(config_file)}"
-    write_file_atomically(config_file, content.encode(), mode=config_file.stat().st_mode & 0o777)
 
 
 def _read_major_version(label: str, *command: str) -> int | None:

@@ -22,7 +22,8 @@ from common.host import kernel_limits, requirements
 from common.settings import DEFAULT_GROUP, DaemonSettings
 from common.volume_pool import AUTO, OFF
 from shoal.install import docker_shim
-from shoal.install.runtime import RUNC, RUNC_SETTING, should_use_runc, store_runc_setting
+from shoal.install.config_file import store_setting
+from shoal.install.runtime import RUNC, should_use_runc
 from shoal.install.volume_pool import XFS_TOOLS, VolumePoolPlan, plan_volume_pool
 from shoal.settings import find_config_file, find_configured_runtime, read_configured_settings
 
@@ -67,8 +68,8 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
             yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
     if not find_configured_runtime() and should_use_runc():
         config_file = find_config_file()
-        description = f"add {RUNC_SETTING} to {config_file}, because crun 1.0 or newer is not available"
-        yield SetupStep(description, partial(store_runc_setting, config_file))
+        description = f'add runtime = "runc" to {config_file}, because crun 1.0 or newer is not available'
+        yield SetupStep(description, partial(store_setting, config_file, "runtime", '"runc"'))
     if not _has_group():
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
     if docker_shim.is_docker_missing():

@@ -24,7 +24,7 @@ def used_ports_headers(
         for text, bindings in sandbox.ports.items()
         for binding in bindings or ()
     }
-    registry = registry_listen_addresses(settings.registry)
+    registry = registry_listen_addresses(settings.registry_listeners)
     exposed = [address.port for address in registry if not address.is_loopback]
     loopback = {address.port for address in registry if address.is_loopback}
     yielding = (loopback - networks.registry_sockets.conflicts) | networks.proxy_sockets.yielding_ports()

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from common.development import describe_cluster_refusal
 from common.errors import Conflict, InvalidArgument, NotAcceptable, ShoalError, Unavailable
 from common.identity import NodeIdentity, NodeSecretKeys
 from common.identity.csr import generate_key_and_csr
@@ -74,7 +75,7 @@ class SwarmLifecycle:
         body = {**options, "ListenAddr": addrs.listen, "AdvertiseAddr": addrs.advertise, "CSR": csr}
         response = msgspec.json.decode(await self._manager.call("POST", "/swarm/init", body), type=CertificateResponse)
         current = self._membership.identity
-        updated = replace(certificates.with_addresses(current, addrs), managers=[addrs.advertise])
+        updated = replace(certificates.with_addresses(current, addrs), managers=[addrs.advertise], is_only_node=True)
         await self._membership.switch_identity(
             certificates.with_certificate(updated, response, key), unlock_key=response.unlock_key
         )
@@ -120,6 +121,8 @@ class SwarmLifecycle:
         data_path: str,
         availability: str,
     ) -> None:
+        if self._settings.dev:
+            raise Conflict(describe_cluster_refusal("this node"))
         if remotes and not token and not self._membership.is_standalone:
             await self._reconnect(remotes, listen, advertise, data_path)
             return
@@ -237,6 +240,8 @@ class SwarmLifecycle:
             response = msgspec.json.decode(body, type=CertificateResponse)
             current = self._membership.identity
             updated = replace(certificates.with_addresses(current, addrs), keys=keys)
+            if self._settings.dev:  # its manager refuses a backup that has other nodes
+                updated = replace(updated, is_only_node=True)
             await self._membership.switch_identity(
                 certificates.with_certificate(updated, response, key), unlock_key=response.unlock_key
             )
@@ -336,6 +341,8 @@ class SwarmLifecycle:
         return addrs
 
     async def _require_port_free(self, addrs: NodeAddresses) -> None:
+        if self._settings.dev:  # its manager does not listen
+            return
         if conflict := await asyncio.to_thread(addresses.describe_port_conflict, addrs.listen):
             raise Conflict(conflict)
 

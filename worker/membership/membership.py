@@ -350,6 +350,7 @@ class NodeMembership:
             self._identity,
             managers=[*update.managers] or self._identity.managers,
             roots=update.roots or self._identity.roots,
+            is_only_node=update.is_only_node,
         )
         if (update.unlock_key or None) != self._file.unlock_key:
             await asyncio.to_thread(self._file.save_with_unlock_key, updated, update.unlock_key)

@@ -46,10 +46,11 @@ class PeerRoute(NamedTuple):
 class PeerServer:
     """Listens at `address`, which is empty while it is not listening. The managers sign grants for this node with `grant_key`."""
 
-    def __init__(self, port: int, membership: NodeMembership) -> None:
+    def __init__(self, port: int, membership: NodeMembership, *, is_enabled: bool = True) -> None:
         self.address = ""
         self.grant_key = b""
         self._port = port
+        self._is_enabled = is_enabled
         self._membership = membership
         self._address_known = asyncio.Event()  # set once `address` is final for this membership
         self._removed_nodes: frozenset[str] = frozenset()
@@ -98,7 +99,7 @@ class PeerServer:
 
     async def _serve_until(self, switched: Awaitable[object], routes: Sequence[PeerRoute]) -> None:
         tls, identity = self._membership.tls, self._membership.identity
-        if tls is None or self._membership.is_standalone:
+        if tls is None or self._membership.is_standalone or not self._is_enabled:
             self._address_known.set()
             await switched
             return

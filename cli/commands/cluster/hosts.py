@@ -9,6 +9,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
+from cli.api.node_info import is_development_node
 from cli.api.ssh import SshDestination, parse_ssh_destination
 from cli.commands.swarm.encryption import encryption_option
 from cli.escape import echo, escape_control_chars
@@ -20,6 +21,7 @@ from cli.provision import saved_context
 from cli.provision.addresses import parse_address_selectors
 from cli.provision.bundle import ReleaseBundle, build_bundle
 from cli.provision.checks import PYTHON_ARCHIVE, needs_python_archive
+from cli.provision.development import refuse_development_hosts, with_development_choice
 from cli.provision.facts import parse_daemon_info
 from cli.provision.findings import NOTHING_CHANGED, WARNING, raise_errors
 from cli.provision.firewall import describe_firewall_plans
@@ -37,6 +39,7 @@ from cli.provision.survey import HostInspection, JoinRequest, Survey, inspect_ho
 from cli.provision.volume_pool import describe_volume_pools, find_missing_pools
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
+from common.development import DEVELOPMENT_NOTE, describe_cluster_refusal
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
@@ -80,13 +83,16 @@ _join_options = option_group(
     examples=[
         "shoal cluster create root@203.0.113.1 root@203.0.113.2 root@203.0.113.3",
         "shoal cluster create --name staging --advertise-addr eth1 admin@node1 admin@node2",
+        "shoal cluster create --dev lima-shoal",
     ],
 )
 @click.option("--name", default="cluster", help="Name of the context to save (default cluster)")
+@click.option("--dev", is_flag=True, help="Make the only host a development node, such as a Lima virtual machine")
 @encryption_option("default on")
 @_join_options
 def create(
     name: str,
+    dev: bool,
     encryption: str | None,
     selectors: Sequence[str],
     managers: int | None,
@@ -102,6 +108,8 @@ def create(
 
     The hosts get this client's version of Shoal. The new context becomes the current one. If the command is interrupted, run it again.
     """
+    if dev and len(hosts) > 1:
+        raise click.UsageError("--dev takes one host, because a development node cannot be part of a larger cluster")
     bundle = build_bundle(wheels)
     request = replace(
         _build_request(hosts, selectors, managers, bundle, allow_downgrade, volume_pool),
@@ -112,6 +120,7 @@ def create(
         request = replace(request, encryption=encryption == "on")
     saved_context.check_context_is_free(name, [destination.url for destination in request.destinations])
     inspection = _inspect(request)
+    request = with_development_choice(request, inspection.facts, is_requested=dev)
     if repair_nodes(inspection, bundle, RepairRequest(bundle.name, allow_downgrade), None, dry_run=dry_run, yes=yes):
         inspection = _inspect(request)
     survey = _prepare(request, inspection, dry_run=dry_run, yes=yes)
@@ -154,13 +163,14 @@ def add(
     request = _build_request(hosts, selectors, managers, bundle, allow_downgrade, volume_pool)
     request = replace(request, manages_firewalls=not no_firewall)
     inspection = _inspect(request)
+    refuse_development_hosts([facts for facts in inspection.facts if not facts.is_in_cluster])
     if repair_nodes(inspection, bundle, RepairRequest(bundle.name, allow_downgrade), session, dry_run=dry_run, yes=yes):
         inspection = _inspect(request)
     elif not inspection.errors:
         inspection = _include_future_managers(session, inspection, managers)
         request = replace(request, destinations=[host.destination for host in inspection.hosts.values()])
 
-    manager = require_cluster_manager(session)
+    manager = _require_joinable_cluster(session)
     request = replace(request, manager=manager, manager_login=session.endpoint.ssh)
     survey = _prepare(request, inspection, dry_run=dry_run, yes=yes)
     with HostProgress(survey.hosts) as progress:
@@ -181,6 +191,12 @@ def require_cluster_manager(session: CliSession) -> DaemonClient:
             f"{session.endpoint.url} is not in a cluster: select one with --context, or run `shoal cluster create` first"
         )
     return session.client
+
+
+def _require_joinable_cluster(session: CliSession) -> DaemonClient:
+    if is_development_node(session.client.get("/info")):
+        raise CliError(describe_cluster_refusal(session.endpoint.url))
+    return require_cluster_manager(session)
 
 
 def parse_hosts(hosts: Sequence[str]) -> list[SshDestination]:
@@ -218,7 +234,7 @@ def _inspect(request: JoinRequest) -> HostInspection:
 
 
 def _include_future_managers(session: CliSession, inspection: HostInspection, managers: int | None) -> HostInspection:
-    nodes = list_nodes(require_cluster_manager(session))
+    nodes = list_nodes(_require_joinable_cluster(session))
     workers = choose_workers_to_promote(inspection.facts, nodes, managers)
     return include_workers(inspection, workers, saved_context.find_logins(session)) if workers else inspection
 
@@ -266,6 +282,8 @@ def _show_plan(survey: Survey) -> None:
             changes = f"add firewall rules, {changes}" if plan.steps else "add firewall rules"
         rows.append((facts.name, facts.hostname, system, plan.address, role, changes))
     show_plan(rows, survey.warnings)
+    if survey.is_development:
+        print(f"{DEVELOPMENT_NOTE}\n", flush=True)
     if survey.firewalls:
         print(*map(escape_control_chars, describe_firewall_plans(survey.firewalls)), sep="\n", end="\n\n", flush=True)
     if pools := describe_volume_pools(survey.plans, survey.volume_pool):

@@ -9,11 +9,13 @@ import time
 import click
 
 from cli.api.errors import CliError
+from cli.api.node_info import is_development_node
 from cli.commands.swarm.current import manager_address, print_unlock_key, update_swarm
 from cli.flags.command import ShoalCommand
 from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.files import read_stdin_text
+from common.development import describe_cluster_refusal
 
 POLL_INTERVAL = 0.2  # seconds
 # seconds to wait before listing the managers that lack the new key, and before adding a troubleshooting hint
@@ -33,6 +35,8 @@ WAIT_NOTICE_DELAY, WAIT_HINT_DELAY = (
 @click.argument("role", type=click.Choice(["worker", "manager"]))
 @click.pass_obj
 def join_token(session: CliSession, quiet: bool, rotate: bool, role: str) -> None:
+    if is_development_node(session.client.get("/info")):
+        raise CliError(describe_cluster_refusal("this node"))
     if rotate:
         name = "rotateWorkerToken" if role == "worker" else "rotateManagerToken"
         update_swarm(session, {}, **{name: True})

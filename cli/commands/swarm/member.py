@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from cli.api.errors import CliError
+from cli.api.node_info import is_development_node
 from cli.commands.node.rebalance import BALANCE_PATH as BALANCE
 from cli.commands.swarm.current import manager_address, show_unlock_key, update_swarm
 from cli.commands.swarm.encryption import encryption_option, switch_encryption
@@ -173,10 +174,13 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
         raise CliError(
             "the daemon runs an older release that ignores --data-path-encryption: upgrade it, then use `shoal swarm update`"
         )
-    token = swarm["JoinTokens"]["Worker"]
-    print("To add a worker to this swarm, run the following command:\n")
-    print(f"    shoal swarm join --token {token} {manager_address(session)}\n")
-    print("To add a manager to this swarm, run `shoal swarm join-token manager` and follow the instructions.")
+    if is_development_node(session.client.get("/info")):
+        print("This is a development node, so no other node can join it.")
+    else:
+        token = swarm["JoinTokens"]["Worker"]
+        print("To add a worker to this swarm, run the following command:\n")
+        print(f"    shoal swarm join --token {token} {manager_address(session)}\n")
+        print("To add a manager to this swarm, run `shoal swarm join-token manager` and follow the instructions.")
     if request["Spec"].get("EncryptionConfig", {}).get("AutoLockManagers"):
         show_unlock_key(session)
 

@@ -31,10 +31,13 @@ class FirewallConfig:
     # Ports that had an allow list. They are remembered, because a script that refreshes the list may empty it first.
     # None if 0.2.0 set the host up: it ignored allow lists, so honoring them during an upgrade could cut off users or nodes.
     restricted_ports: list[str] | None = None
+    outbound_only: bool = False  # on a development node: containers can connect out, but no port is opened
 
     @property
     def open_ports(self) -> list[str]:
-        return list(dict.fromkeys([*self.ports, *self.service_ports])) if self.enabled else []
+        if not self.enabled or self.outbound_only:
+            return []
+        return list(dict.fromkeys([*self.ports, *self.service_ports]))
 
     @property
     def inbound_ports(self) -> list[str]:
@@ -46,6 +49,7 @@ def load_config() -> FirewallConfig | None:
     try:
         stored = dict(json.loads(CONFIG_FILE.read_text()))
         stored.setdefault("restricted_ports", None)
+        stored.setdefault("outbound_only", False)
         config = FirewallConfig(**{each.name: stored[each.name] for each in fields(FirewallConfig)})
         for port in config.open_ports:
             if not _PORT.fullmatch(port):

@@ -46,7 +46,7 @@ def _plan_built_in_chain(
     if position is None:
         position = table.find_ufw_default(chain)
     else:
-        rules += _list_rules(table.tool, chain, ports)
+        rules += _list_rules(config, table.tool, chain, ports)
 
     if config.enabled and rules and position is not None:
         yield from _plan_own_chain(table, CHAIN_PREFIX + chain, rules)
@@ -55,14 +55,17 @@ def _plan_built_in_chain(
         yield from _plan_removal(table, chain)
 
 
-def _list_rules(tool: str, chain: str, ports: list[str]) -> Iterator[str]:
+def _list_rules(config: FirewallConfig, tool: str, chain: str, ports: list[str]) -> Iterator[str]:
     """Yield the rules exactly as `iptables -S` prints them."""
-    if chain != "INPUT":
+    if chain == "FORWARD" and config.outbound_only:
+        yield f"-m devgroup --dst-group {BRIDGE_GROUP:#x} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
+    elif chain != "INPUT":
         yield f"-m devgroup --dst-group {BRIDGE_GROUP:#x} -j ACCEPT"  # Shoal's own table admits only published ports
     if chain == "FORWARD":
         yield f"-m devgroup --src-group {BRIDGE_GROUP:#x} -j ACCEPT"
         return
-    if tool == "ip6tables":  # the tunnel uses IPv6 inside, even on hosts that otherwise drop all of it
+    # The tunnel uses IPv6 inside, even on hosts that otherwise drop all of it.
+    if tool == "ip6tables" and not config.outbound_only:
         yield f"{'-i' if chain == 'INPUT' else '-o'} {WIREGUARD_INTERFACE} -j ACCEPT"
     for port in ports:
         number, protocol = port.split("/")

@@ -62,7 +62,7 @@ def _plan_chain(config: FirewallConfig, chain: NftChain, table: list[NftChain]) 
     effective = []
     if config.enabled and position is not None:
         ports = config.inbound_ports if chain.hook == "input" else config.open_ports
-        desired = [*_list_rules(chain, ports)]
+        desired = [*_list_rules(config, chain, ports)]
         effective = [rule for rule in chain.rules[:position] if rule.text in desired]
         if position < len(chain.rules):
             verb = f"insert rule {chain.path} position {chain.rules[position].handle}"
@@ -76,14 +76,16 @@ def _plan_chain(config: FirewallConfig, chain: NftChain, table: list[NftChain]) 
             yield f"delete rule {chain.path} handle {rule.handle}"
 
 
-def _list_rules(chain: NftChain, ports: list[str]) -> Iterator[str]:
+def _list_rules(config: FirewallConfig, chain: NftChain, ports: list[str]) -> Iterator[str]:
     """Yield the rules exactly as nft prints them. They mirror those of iptables.py."""
-    if chain.hook != "input":
+    if chain.hook == "forward" and config.outbound_only:
+        yield f"oifgroup {BRIDGE_GROUP} ct state established,related accept"
+    elif chain.hook != "input":
         yield f"oifgroup {BRIDGE_GROUP} accept"
     if chain.hook == "forward":
         yield f"iifgroup {BRIDGE_GROUP} accept"
         return
-    if chain.family != "ip":
+    if chain.family != "ip" and not config.outbound_only:
         yield f'{"iifname" if chain.hook == "input" else "oifname"} "{WIREGUARD_INTERFACE}" accept'
     for port in ports:
         number, protocol = port.split("/")

@@ -34,10 +34,10 @@ class FirewallPreview(NamedTuple):
     restricted_ports: list[str]
 
 
-def preview_enable(ports: Sequence[str]) -> FirewallPreview:
+def preview_enable(ports: Sequence[str], *, outbound_only: bool = False) -> FirewallPreview:
     """Return what `enable` would do."""
     config = load_config()
-    plan = _plan(_for_setup(config, ports))
+    plan = _plan(_for_setup(config, ports, outbound_only=outbound_only))
     return FirewallPreview(config.enabled if config else None, plan.commands, plan.restricted_ports or [])
 
 
@@ -46,12 +46,12 @@ def preview_remove() -> list[str]:
     return _plan(replace(config, enabled=False)).commands if config else []
 
 
-def enable(ports: Sequence[str]) -> None:
+def enable(ports: Sequence[str], *, outbound_only: bool = False) -> None:
     """Allow container traffic and these ports, in addition to those allowed earlier. A failure restores the previous rules."""
     with _locked():
         previous = load_config()
         try:
-            _apply(_for_setup(previous, ports))
+            _apply(_for_setup(previous, ports, outbound_only=outbound_only))
         except FirewallError:
             with suppress(FirewallError):
                 _restore(previous)
@@ -73,7 +73,11 @@ def remove() -> None:
 
 
 def refresh(
-    ports: Sequence[str], service_ports: list[str] | None = None, bridges: list[str] | None = None
+    ports: Sequence[str],
+    service_ports: list[str] | None = None,
+    bridges: list[str] | None = None,
+    *,
+    outbound_only: bool = False,
 ) -> list[str]:
     """If the rules are enabled, add `ports`, replace the other lists if given, and restore missing rules. Return the commands run."""
     if load_config() is None:
@@ -86,12 +90,13 @@ def refresh(
             config.service_ports = service_ports
         if bridges is not None:
             config.bridges = bridges
+        config.outbound_only = outbound_only
         return _apply(_with_ports(config, ports))
 
 
-def _for_setup(config: FirewallConfig | None, ports: Sequence[str]) -> FirewallConfig:
+def _for_setup(config: FirewallConfig | None, ports: Sequence[str], *, outbound_only: bool) -> FirewallConfig:
     """Forget earlier allow lists, which only the setup does, because it shows its plan."""
-    return replace(_with_ports(config or FirewallConfig(), ports), restricted_ports=[])
+    return replace(_with_ports(config or FirewallConfig(), ports), restricted_ports=[], outbound_only=outbound_only)
 
 
 def _with_ports(config: FirewallConfig, ports: Sequence[str]) -> FirewallConfig:

@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
+from common.development import describe_cluster_refusal
 from common.errors import Conflict, InvalidArgument
 from common.identity.identity import KEY_SIZE
 from common.identity.requests import CertificateResponse
@@ -64,6 +65,8 @@ class ClusterBackupEndpoints:
         self._check_can_restore()
         content = await asyncio.to_thread(cluster_backup.unpack_backup, body.backup)
         restored = await asyncio.to_thread(build_restored_state, content, self._node_id, body.address, body.recovered)
+        if self._settings.dev and restored.node_count > 1:
+            raise Conflict(f"the backup has other nodes, and {describe_cluster_refusal('this node')}")
         vault = Vault(content.cluster_key, content.other_keys)
         peer = PeerIdentity(self._node_id, "manager", restored.cluster.id)
         chain = await issue_certificate(restored.cluster, vault, body.csr, peer)

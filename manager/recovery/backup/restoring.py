@@ -43,6 +43,7 @@ class RestoredClusterState(msgspec.Struct, frozen=True):
     cluster: Cluster
     index: int
     state: bytes
+    node_count: int
 
 
 class CapturedBackup(NamedTuple):
@@ -103,7 +104,7 @@ def build_restored_state(
     if recovered is not None:
         index += 1
         commit(replace_lost_nodes(view, vault, node_id, recovered))
-    return RestoredClusterState(_require_cluster(view), index, machine.snapshot_for_new_log()())
+    return RestoredClusterState(_require_cluster(view), index, machine.snapshot_for_new_log()(), view.count(Node))
 
 
 def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) -> Iterable[Change]:

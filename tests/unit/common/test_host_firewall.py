@@ -94,3 +94,15 @@ def test_chain_reaches_the_desired_order_without_ever_lacking_a_kept_rule(before
             del chain[int(number) - 1]
         assert set(before) & set(after) <= set(chain)
     assert chain == after
+
+
+def test_development_node_closes_its_ports_until_it_is_a_regular_node_again(
+    rules: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sync.enable(["443/tcp"])
+    with monkeypatch.context() as opened:
+        opened.setattr(ufw, "query_if_available", lambda command: "ufw allow 443/tcp comment 'shoal'")
+        commands = "\n".join(sync.refresh([], ["8080/tcp"], outbound_only=True))
+    assert "ufw delete allow 443/tcp" in commands
+    assert "ufw allow" not in commands
+    assert OPEN_443 in refresh()

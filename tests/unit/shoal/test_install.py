@@ -11,6 +11,7 @@ import pytest
 from common.errors import InvalidArgument, Unavailable
 from common.host import kernel_limits, requirements
 from common.host.firewall import config as firewall_config
+from common.identity import NodeIdentity, NodeIdentityFile
 from common.settings import DaemonSettings
 from shoal.install import command, docker_shim, steps, volume_pool
 from worker.runtime import init
@@ -395,6 +396,49 @@ def test_only_a_new_server_gets_a_volume_pool_by_default(new_ext4_server: FakeMa
     assert "XFS" not in describe_plan("off")
     new_ext4_server.unit.touch()
     assert "XFS" not in describe_plan("auto")
+
+
+def test_development_node_gets_no_pool_and_no_open_port(
+    new_ext4_server: FakeMachine, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert command.main(["--dev"]) == 0
+    preview = capsys.readouterr().out
+    assert "development node" in preview
+    assert "XFS" not in preview
+    assert not new_ext4_server.config_file.exists()
+
+    assert command.main(["--dev", "--volume-pool=file", "--yes"]) == 1
+    assert new_ext4_server.calls == []
+
+    for arguments in (["--dev"], ["--firewall"]):
+        assert command.main([*arguments, "--yes"]) == 0
+        assert firewall_config.load_config().open_ports == []
+
+
+def test_dev_setting_stays_until_it_is_cleared(machine: FakeMachine, capsys: pytest.CaptureFixture[str]) -> None:
+    machine.add_commands("conmon", "crun", "git")
+    others = '# mine\nlog-level = "debug"\n[log-opts]\ndev = "x"\n'
+    machine.config_file.write_text(f"  dev=false\n{others}")
+    for arguments, value in ((["--dev"], "true"), ([], "true"), (["--no-dev"], "false"), ([], "false")):
+        assert command.main([*arguments, "--yes"]) == 0
+        assert machine.config_file.read_text() == f"dev = {value}\n{others}"
+        assert ("development node" in capsys.readouterr().out) == (value == "true")
+
+
+@pytest.mark.parametrize(
+    ("role", "is_only_node", "error"),
+    [("manager", False, "shares a cluster"), ("worker", None, "shares a cluster"), ("manager", None, "cannot tell")],
+)
+def test_dev_is_refused_on_a_member_of_a_larger_cluster(
+    machine: FakeMachine, capsys: pytest.CaptureFixture[str], role: str, is_only_node: bool | None, error: str
+) -> None:
+    file = NodeIdentityFile(machine.root)
+    file.path.parent.mkdir()
+    file.save(NodeIdentity(node_id="n", cluster_id="c", role=role, is_only_node=is_only_node))
+    assert command.main(["--dev", "--yes"]) == 1
+    assert error in capsys.readouterr().err
+    assert machine.calls == []
+    assert not machine.config_file.exists()
 
 
 def test_failed_pool_is_skipped_by_default_and_an_error_on_request(

@@ -97,7 +97,7 @@ async def serve_registry(
             app = _create_app(routes, observers, [_trust_daemon])
             group.create_task(_listen_for_daemon(app, settings.registry_socket), name="registry socket")
 
-        for address in registry_listen_addresses(settings.registry):
+        for address in registry_listen_addresses(settings.registry_listeners):
             if address.is_loopback:
                 app = create_registry_app(routes, None, observers)
                 app.middlewares.extend(loopback_checks)

@@ -81,7 +81,7 @@ class HostFirewallWatcher:
         if not self._settings.instance_suffix:
             with suppress(OSError):  # includes the timeout
                 async with asyncio.timeout(_BOOT_TIMEOUT):
-                    await asyncio.to_thread(sync.refresh, ())
+                    await asyncio.to_thread(sync.refresh, (), outbound_only=self._settings.dev)
 
     async def run(self) -> None:
         previous = None
@@ -125,7 +125,9 @@ class HostFirewallWatcher:
             await self._doctor.repair_host_tables()
         self._synced = inputs
 
-        commands = await asyncio.to_thread(sync.refresh, inputs.ports, inputs.service_ports, inputs.bridges)
+        commands = await asyncio.to_thread(
+            sync.refresh, inputs.ports, inputs.service_ports, inputs.bridges, outbound_only=self._settings.dev
+        )
         if commands:
             log.info("updated the host's firewall", commands=commands)
             self._next_sync = 0.0  # the firewall may have been reloading meanwhile

@@ -155,7 +155,8 @@ class FakeHost:
                 self._change(operation, releases=frozenset(arguments))
             case "activate":
                 assert arguments[0] in self.facts.releases
-                daemon = DaemonFacts(f"id-{self.facts.hostname}")
+                is_development = "--dev" in arguments or self.facts.is_development
+                daemon = DaemonFacts(f"id-{self.facts.hostname}", is_development=is_development)
                 self._change(operation, current_release=arguments[0], shoald="shoald", daemon=daemon)
             case "grant_access":
                 assert self.facts.shoald, "the setup creates the group"
@@ -175,7 +176,7 @@ class FakeHost:
             raise ConnectError("cannot connect")
         if path == "/info":
             swarm = {"NodeID": daemon.node_id, "NodeAddr": daemon.address}
-            return {"Swarm": swarm, "SystemTime": datetime.now(UTC).isoformat()}
+            return {"Swarm": swarm, "Development": daemon.is_development, "SystemTime": datetime.now(UTC).isoformat()}
         if not daemon.address:
             return [self._new_node("manager")]
         if world.nodes[daemon.node_id]["Spec"]["Role"] != "manager":
@@ -213,7 +214,7 @@ class FakeHost:
         is_first = "Spec" in request
         assert is_first or (request["JoinToken"] == JOIN_TOKEN and request["RemoteAddrs"])
         labels = request["Spec"]["Labels"] if is_first else {}
-        self._update(daemon=DaemonFacts(self.facts.node_id, request["AdvertiseAddr"], cluster_labels=labels))
+        self._update(daemon=replace(self.facts.daemon, address=request["AdvertiseAddr"], cluster_labels=labels))
         self._world.nodes[self.facts.node_id] = self._new_node("manager" if is_first else "worker")
 
     def _new_node(self, role: str) -> dict[str, Any]:

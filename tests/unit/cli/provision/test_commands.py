@@ -342,3 +342,49 @@ def test_add_refuses_a_cluster_with_an_unsupported_release(
     code, output = cluster("add", NODE2)
     assert (code, world.changes) == (1, [])
     assert "manager node1 is older than Shoal 0.2.0: upgrade it to 0.2.0 first" in output
+
+
+def test_create_dev_makes_a_development_node_that_no_host_can_join(world: FakeWorld, cluster: Cluster) -> None:
+    set_facts(world, NODE1, used_ports=frozenset({Port(2377, "tcp"), Port(51820, "udp")}))
+    code, output = cluster("create", "--dev", NODE1)
+    assert code == 0, output
+    assert "development node" in output
+    assert world.hosts[NODE1].facts.is_development
+
+    world.changes.clear()
+    for repeated in (("create", "--dev", NODE1), ("create", NODE1)):
+        assert cluster(*repeated)[0] == 0
+    for enlarging in (("add", NODE2), ("create", NODE1, NODE2)):
+        code, output = cluster(*enlarging)
+        assert code == 1
+        assert "cannot be part of a larger cluster" in output
+    assert world.changes == []
+
+
+def test_stopped_development_node_is_not_added_to_a_cluster(world: FakeWorld, cluster: Cluster) -> None:
+    cluster("create", NODE1)
+    world.changes.clear()
+    set_facts(world, NODE2, has_dev_setting=True)
+    code, output = cluster("add", NODE2)
+    assert (code, world.changes) == (1, [])
+    assert f"{NODE2} is a development node" in output
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ((NODE2, NODE3), "--dev takes one host"),
+        ((NODE2, "--volume-pool=file"), "creates no volume pool"),
+        ((NODE2, "--data-path-encryption=on"), "omit --data-path-encryption"),
+        ((NODE1,), "already in a cluster"),
+    ],
+)
+def test_create_dev_refuses_before_any_change(
+    world: FakeWorld, cluster: Cluster, arguments: tuple[str, ...], error: str
+) -> None:
+    cluster("create", NODE1)
+    world.changes.clear()
+    code, output = cluster("create", "--dev", "--name=local", *arguments)
+    assert code != 0
+    assert error in output
+    assert world.changes == []

@@ -1,0 +1,107 @@
+"""Tests the ports, the firewall rules and the cluster membership of a real development node."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from common.identity.file import read_stored_identity
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.images import busybox_archive
+from tests.harness.machine import run
+from tests.harness.wait import until
+
+DOCKERFILE = 'FROM busybox\nRUN echo hello >/index.html\nSTOPSIGNAL SIGKILL\nCMD ["httpd", "-f", "-h", "/"]\n'
+DEFAULT_REGISTRY = ("--registry", "localhost:5000")  # the harness turns it off otherwise
+DENYING_FIREWALLS = {
+    "iptables": "iptables -P INPUT DROP; iptables -P FORWARD DROP; ip6tables -P INPUT DROP",
+    "nft": """nft 'table inet own {
+        chain input { type filter hook input priority 0; policy drop; }
+        chain forward { type filter hook forward priority 0; policy drop; }
+    }'""",
+}
+ENABLE_OUTBOUND_RULES = """
+import pathlib, sys
+from common.host.firewall import config, sync
+config.CONFIG_FILE = pathlib.Path(sys.argv[1])
+sync.enable(["443/tcp"])
+sync.refresh([], ["8080/tcp"], outbound_only=True)
+assert sync.refresh([], outbound_only=True) == []
+"""
+
+
+def list_listening_ports(shoald: Daemon) -> set[int]:
+    lines = run(*shoald.inside("ss", "--listening", "--tcp", "--udp", "--numeric", "--no-header")).splitlines()
+    return {int(line.split()[4].rpartition(":")[2]) for line in lines}
+
+
+def fetch(shoald: Daemon, *arguments: str) -> str:
+    return run(*shoald.inside("curl", "--silent", "--noproxy", "*", "--max-time", "2", *arguments), check=False)
+
+
+def check_dev_setting(shoald: Daemon) -> str:
+    """Return the error of `shoald --dev --check` for the daemon's data."""
+    command = [sys.executable, "-m", "shoal", "daemon", "--dev", "--check", "--root", str(shoald.root)]
+    return subprocess.run(command, cwd=REPO, capture_output=True, text=True, check=False).stderr
+
+
+def test_development_node_holds_only_the_ports_that_projects_declare(tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text(DOCKERFILE)
+    compose_file = tmp_path / "compose.yaml"
+    with daemon("--dev", *DEFAULT_REGISTRY) as shoald:
+
+        def deploy(settings: str) -> str:
+            compose_file.write_text(f"name: app\nservices: {{web: {{build: ., {settings}}}}}\n")
+            result = shoald.shoal("up", "-f", str(compose_file), "--wait")
+            assert result.returncode == 0, result.stderr
+            return result.stdout + result.stderr
+
+        assert "Development Node: true" in shoald.shoal("info").stdout
+        assert "no other node can join" in shoald.shoal("swarm", "init", "--advertise-addr", shoald.address).stdout
+        for command in (("join-token", "worker"), ("join", "--token", "SWMTKN-1-a-b", shoald.outside_address)):
+            assert "cannot be part of a larger cluster" in shoald.shoal("swarm", *command).stderr
+        assert check_dev_setting(shoald) == ""
+
+        shoald.docker("load", "--input", str(busybox_archive()))
+        shoald.docker("tag", "busybox", "localhost:5000/copy")
+        shoald.docker("push", "localhost:5000/copy")
+        shoald.docker("rmi", "localhost:5000/copy")
+        shoald.docker("pull", "localhost:5000/copy")
+
+        assert ".localhost" not in deploy("ports: ['8080:80']")
+        until(lambda: fetch(shoald, "http://127.0.0.1:8080/") == "hello\n", "the published port responds")
+        assert list_listening_ports(shoald) == {8080}
+
+        deploy("x-shoal: {web: 'app.localhost:80'}")
+        until(lambda: fetch(shoald, "--insecure", "https://app.localhost/") == "hello\n", "the route responds")
+        doctor = shoald.shoal("doctor")
+        assert doctor.returncode == 0, doctor.stdout
+
+
+def test_dev_is_refused_while_the_cluster_has_another_node() -> None:
+    with daemon() as manager, daemon(beside=manager) as worker:
+        manager.docker("swarm", "init", "--advertise-addr", manager.address)
+        token = manager.call_api("/swarm")["JoinTokens"]["Worker"]
+        worker.docker("swarm", "join", "--token", token, "--listen-addr", "0.0.0.0:2378", manager.address)
+        until(lambda: read_stored_identity(manager.root).is_only_node is False, "the manager records the second node")
+        for member in (manager, worker):
+            assert "shares a cluster with other nodes" in check_dev_setting(member)
+
+        manager.docker("node", "rm", "--force", worker.call_api("/info")["Swarm"]["NodeID"])
+        until(lambda: read_stored_identity(manager.root).is_only_node, "the manager records that it is alone")
+
+
+@pytest.mark.parametrize(
+    ("tool", "listing"), [("iptables", "iptables -S; ip6tables -S"), ("nft", "nft list table inet own")]
+)
+def test_firewall_admits_only_outbound_connections(tmp_path: Path, tool: str, listing: str) -> None:
+    script = f'{DENYING_FIREWALLS[tool]}\n"$@"\n{listing}'
+    enable = [sys.executable, "-c", ENABLE_OUTBOUND_RULES, str(tmp_path / "firewall.json")]
+    rules = run("unshare", "--net", "env", f"PYTHONPATH={REPO}", "sh", "-ec", script, "sh", *enable).lower()
+
+    outbound, responses = sorted((line for line in rules.splitlines() if "accept" in line and "group" in line), key=len)
+    assert "src-group" in outbound or "iifgroup" in outbound
+    assert "established" in responses
+    assert "dport" not in rules
+    assert "wg-shoal" not in rules
