@@ -26,6 +26,12 @@ from shoal.settings import SETTING_HELP  # noqa: E402
 
 SETTINGS_INTRO = """# Daemon settings
 
+```toml
+# /etc/shoal/shoald.toml
+log-level = "debug"
+labels = ["zone=a", "disk=ssd"]
+```
+
 You can pass each setting of `shoald` as a flag, as an environment variable or in the configuration file. A flag overrides the
 environment, and the environment overrides the file.
 

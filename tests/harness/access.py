@@ -1,4 +1,4 @@
-"""Builds the manager's TLS application with all its routes, and the table in docs/reference/ports.md of the callers allowed on each.
+"""Builds the manager's TLS application with all its routes, and the table in docs/internals/manager-port.md of the callers allowed on each.
 
 Run `python -m tests.harness.access` to regenerate the table after adding or removing a route.
 """
@@ -25,7 +25,7 @@ from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from tests.harness.daemon import REPO
 from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, manager
 
-PORTS_DOC = REPO / "docs" / "reference" / "ports.md"
+PORTS_DOC = REPO / "docs" / "internals" / "manager-port.md"
 TABLE_HEADER = "| on the managers' port | for |\n|---|---|\n"
 Route = tuple[str, str]  # method and path
 

@@ -30,6 +30,16 @@ def shoal_commands(example: str) -> Iterator[list[str]]:
             yield shlex.split(part)[1:]
 
 
+def parse_command(args: list[str]) -> None:
+    """Parse a command line without running it. Raises click.UsageError."""
+    command = shoal
+    while isinstance(command, click.Group):
+        ctx = command.make_context("shoal", args)
+        name_index = len(args) - len(ctx.args) - 1
+        _, command, args = command.resolve_command(ctx, args[name_index:])
+    command.make_context("shoal", args)
+
+
 @pytest.mark.parametrize("example", sorted({*examples(catalog.ROOT)}))
 def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TOKEN", "x")
@@ -39,9 +49,4 @@ def test_help_example_parses(example: str, tmp_path: Path, monkeypatch: pytest.M
     commands = [*shoal_commands(example)]
     assert commands or not example.startswith("shoal")
     for args in commands:
-        command = shoal
-        while isinstance(command, click.Group):
-            ctx = command.make_context("shoal", args)
-            name_index = len(args) - len(ctx.args) - 1
-            _, command, args = command.resolve_command(ctx, args[name_index:])
-        command.make_context("shoal", args)
+        parse_command(args)
