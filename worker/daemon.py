@@ -24,6 +24,7 @@ from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
 from worker.agent.hooks import LifecycleHooks
 from worker.agent.host import EngineTaskHost
+from worker.agent.host_paths import HostPathReporter
 from worker.agent.metrics import SessionMetrics
 from worker.agent.naming import find_stopped_name_holder
 from worker.agent.service_networks import ServiceNetworkProgrammer
@@ -244,6 +245,7 @@ class WorkerDaemon:
         self._image_collector = UnusedImageCollector(self._images, build_cache, find_needed, policy)
         min_free = parse_disk_amount("min-free-disk", settings.min_free_disk)
         spare_bytes = partial(measure_spare_bytes, settings.root, min_free)
+        self._host_paths = HostPathReporter()
         self._standby_images = StandbyImages(self._images, self._distribution, self._containers.list, spare_bytes)
         self._disk_monitor = DiskPressureMonitor(
             settings.root,
@@ -275,7 +277,14 @@ class WorkerDaemon:
             self._membership,
             self._host,
             self._services,
-            consumers=[self._backend_filter, self._registry, self._volume_remover, self._backups, self._standby_images],
+            consumers=[
+                self._backend_filter,
+                self._registry,
+                self._volume_remover,
+                self._backups,
+                self._standby_images,
+                self._host_paths,
+            ],
             reporters=[
                 self._networks.firewall_watcher,
                 self._volume_remover,
@@ -283,6 +292,7 @@ class WorkerDaemon:
                 self._task_volumes,
                 self._proxy,
                 self._standby_images,
+                self._host_paths,
                 self._disk_monitor,
             ],
             wait_for_proxy=self._proxy.wait_applied,
@@ -343,6 +353,7 @@ class WorkerDaemon:
             group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
+            group.create_task(run_with_restarts("host paths", self._host_paths.run), name="host paths")
             group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
             group.create_task(run_with_restarts("firewall", self._networks.firewall_watcher.run), name="firewall")
             group.create_task(self._networks.repair_drift(), name="network repair")

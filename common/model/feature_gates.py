@@ -57,6 +57,7 @@ IMAGE_COPIES = "image copies"  # likewise for `Task.image_copies`
 SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_hostname`
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
+HOST_PATH_REPORTS = "host path reports"  # an older node would drop `Assignments.host_paths`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -82,4 +83,5 @@ SUPPORTED_FEATURES = [
     SLOT_HOSTNAMES,
     SLOT_VOLUME_MOVES,
     COMPOSE_IMPORTS,
+    HOST_PATH_REPORTS,
 ]

@@ -94,6 +94,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `backup_repositories`: the repositories that it hosts, by target name.
     - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
     - `current_anonymous_volumes`: those that their slot's next task would mount, by name.
+    - `host_paths`: the state of the paths that services mount read-only (common/model/slot_pin.py), if it could check them.
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
     - `standby_errors`: why it lacks such images, by service ID.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
@@ -136,6 +137,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     backup_repositories: dict[str, HostedRepository] = {}
     anonymous_volumes: list[AnonymousVolume] | None = None
     current_anonymous_volumes: dict[str, AnonymousVolume] = {}
+    host_paths: dict[str, str] = {}
     standby_pulls: list[str] = []
     standby_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     exposes_all_containers: bool = field(name="Open", default=False)

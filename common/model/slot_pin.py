@@ -8,6 +8,11 @@ import msgspec
 
 from common.model.base import EPOCH, Object, Spec
 
+# The states of a read-only host path on a node. "" stands for one that the node has not reported.
+PATH_MISSING = "missing"
+PATH_EMPTY = "empty"
+PATH_NON_EMPTY = "non-empty"
+
 
 class AnonymousVolume(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Holds a node's report about an anonymous volume that outlives its container."""
@@ -33,6 +38,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     - `node_name`: names the node after its removal.
     - `host_paths`: the host directories that the slot writes to.
     - `imported_paths`: the host paths that it only reads, and that were on the node when its stack was imported.
+    - `read_only_paths`: the state on the node of each host path that it only reads.
     - `volume_paths`: the container paths of its anonymous volumes that are not empty.
     - `writer_image`: the Docker Official Image that last wrote to the host paths, with its digest.
     - `has_ports`: it publishes a fixed port only on its own node.
@@ -48,6 +54,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     node_name: str = ""
     host_paths: list[str] = []
     imported_paths: list[str] = []
+    read_only_paths: dict[str, str] = {}
     volume_paths: list[str] = []
     writer_image: str = ""
     has_ports: bool = False
@@ -57,6 +64,11 @@ class SlotPin(Object, frozen=True, kw_only=True):
     def local_paths(self) -> list[str]:
         """The host paths for which another node would mount an empty directory."""
         return [*self.host_paths, *self.imported_paths]
+
+    @property
+    def has_read_only_data(self) -> bool:
+        """Whether the slot reads a host path that may exist on its node."""
+        return any(state != PATH_MISSING for state in self.read_only_paths.values())
 
 
 def slot_pin_name(service_name: str, slot: int) -> str:

@@ -171,6 +171,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     - `web`: a single object, present once any route exists.
     - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
     - `standby`: by stack, the tasks that this node would run after a failover. It only pulls their images.
+    - `host_paths`: the paths that services mount read-only, whose state the node reports. The values are always True.
 
     Secrets, registry credentials (`accounts`), certificates and targets are never written to a worker's disk.
     """
@@ -189,6 +190,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     homes: dict[str, VolumePlacement] = {}
     targets: dict[str, Target] = {}
     standby: dict[str, list[Task]] = {}
+    host_paths: dict[str, bool] = {}
 
 
 class Hello(Message, frozen=True, kw_only=True):

@@ -38,6 +38,11 @@ def read_only_host_paths(template: TaskSpec) -> list[str]:
     return [path for path in mounted_host_paths(template) if path not in excluded]
 
 
+def reported_host_paths(template: TaskSpec) -> list[str]:
+    """Return the read-only host paths whose state the nodes report. A templated path differs for each task."""
+    return [path for path in read_only_host_paths(template) if "{{" not in path]
+
+
 def is_within(path: str, directories: Iterable[str]) -> bool:
     """Return whether `path` is one of the directories or lies below one."""
     return any(f"{path}/".startswith(f"{directory.rstrip('/')}/") for directory in directories)

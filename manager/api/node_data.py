@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from aiohttp import web
 
 from common.api import http
-from common.model import Node
+from common.model import Node, Service, Task
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH, DataLossWarnings, NodeDataReport
 from manager.api.base import Endpoints
 from manager.api.drain_preview import DrainPreview
 from manager.auth.ca.authorizer import PEER_KEY
+from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.state.backup_repositories import can_copy_backups, find_targets_lost_with_node
 from manager.state.lookup import require_object
 from manager.state.node_data import describe_data_lost_with_cluster, describe_data_lost_with_node, find_unique_content
+from manager.state.slots import should_task_run
+from manager.store.base import StoreView
 
 
 class NodeRemovalWarningsApi(Endpoints):
@@ -27,6 +32,7 @@ class NodeRemovalWarningsApi(Endpoints):
         preview = DrainPreview(view, drained)
         images = http.query_bool(request, "images", default=True)
         warnings = describe_data_lost_with_node(preview.view, node, images=images)
+        warnings += dict.fromkeys(_describe_stranded_services(preview.view, node))
 
         unique_blobs = sum(1 for _ in find_unique_content(view, node))
         targets = find_targets_lost_with_node(view, node)
@@ -35,6 +41,13 @@ class NodeRemovalWarningsApi(Endpoints):
             warnings=warnings, unique_blobs=unique_blobs, syncing_targets=syncing, moving_volumes=preview.moved_volumes
         )
         return http.json_response(report)
+
+
+def _describe_stranded_services(view: StoreView, node: Node) -> Iterator[str]:
+    for task in filter(should_task_run, view.find(Task, "node", node.id)):
+        service = view.get(Service, task.service_id)
+        if service and (reason := explain_stranded_slot(view, service, task.slot)):
+            yield f"service {service.spec.name} cannot move, because {reason}"
 
 
 class LeaveWarningsApi(Endpoints):

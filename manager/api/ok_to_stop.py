@@ -22,6 +22,7 @@ from manager.scheduling.scheduler.filters import (
     node_filters_for_task,
 )
 from manager.scheduling.scheduler.pins import find_node_affinity
+from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
 from manager.state.disruption import find_unhealthy_sibling_task
@@ -166,6 +167,9 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
     elif volumes := sorted(_single_copy_volumes(view, service, task, node)):
         text += f", and its data exists only here: volume {', '.join(volumes)}"
         hint = f"{off_peak}, or run `shoal volume move {volumes[0]} NODE` first"
+    elif not is_job(service) and (reason := explain_stranded_slot(view, service, task.slot)):
+        text += f", and would wait for it, because {reason}"
+        hint = off_peak
     elif is_job(service):
         hint = f"wait for the job to complete: `shoal service ps {name}`"
     elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):

@@ -33,6 +33,7 @@ from common.model import (
 from common.model.feature_gates import (
     BACKEND_PORTS,
     FILE_GENERATIONS,
+    HOST_PATH_REPORTS,
     IMAGE_COPIES,
     PEER_LIVENESS,
     PORT_HOLDS,
@@ -75,6 +76,7 @@ ASSIGNMENT_KINDS = (
     "targets",
     "standby",
     "accounts",
+    "host_paths",
 )
 SUBSCRIBED_KINDS = ("networks", "secrets", "configs", "standby")
 _NO_STATUS, _NO_VERSION = TaskStatus(), Version()  # shared by all sent tasks
@@ -111,6 +113,7 @@ class NodeAssignments:
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
         self._supports_image_copies = IMAGE_COPIES in features
         self._supports_standby = STANDBY_IMAGES in features
+        self._supports_host_paths = HOST_PATH_REPORTS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dependencies: dict[ObjectRef, frozenset[ObjectRef]] = {}  # what each sent object needs
@@ -144,6 +147,7 @@ class NodeAssignments:
         self._dirty["web"][proxy_config.SETTINGS_ID] = None
         self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
         self._dirty["standby"].update(dict.fromkeys(self._subscriptions.standby.find_groups(view, self.node_id)))
+        self._dirty["host_paths"].update(dict.fromkeys(view.sizes(Service, "read_only_path")))
         changed, _ = self.take_changes(view)
         return changed
 
@@ -229,6 +233,8 @@ class NodeAssignments:
                 )
             case "web":
                 return self._subscriptions.proxy_settings(view)
+            case "host_paths":
+                return True if self._supports_host_paths and view.size(Service, "read_only_path", id) else None
             case "holds":
                 return _blob_assignment(view.get(RegistryContent, id), self.node_id)
         return self._desired_endpoint(view, id)

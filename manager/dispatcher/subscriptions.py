@@ -35,6 +35,7 @@ from manager.state.holds import backend_ports
 from manager.state.specs import only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.state.standby import find_service_placements, find_standby_groups, standby_group
 from manager.store.base import ObjectChange, StoreView
+from manager.store.host_path_keys import service_read_only_path_keys
 from manager.store.indices import networks_of_service
 
 
@@ -131,6 +132,7 @@ class SubscriptionIndex:
         match change.object:
             case Service():
                 self._mark_service(view, change)
+                self._mark_host_paths(change)
             case Stack():
                 self._mark_project_files(view, change)
             case Network(id=id):
@@ -186,6 +188,16 @@ class SubscriptionIndex:
                 self._mark_standby_service(service)
                 for placement in find_service_placements(view, service):
                     self._mark_placement(ObjectChange(placement, placement))
+
+    def _mark_host_paths(self, change: ObjectChange) -> None:
+        """Mark the read-only paths that a service starts or stops mounting. Every node reports them."""
+        before, after = change.before, change.after
+        if isinstance(before, Service) and isinstance(after, Service) and before.spec is after.spec:
+            return
+        old, new = (service_read_only_path_keys(each) if isinstance(each, Service) else [] for each in (before, after))
+        for path in sorted({*old} ^ {*new}):
+            for subscriber in self._nodes.values():
+                subscriber.mark_dirty("host_paths", path)
 
     def _mark_standby_service(self, service: Service) -> None:
         group = standby_group(service)

@@ -10,6 +10,7 @@ from common.protocol.checkup import WARNING
 from common.specs.bind_mounts import is_within
 from common.specs.volume_labels import SLOT_TEMPLATE
 from manager.findings.finding import Finding, Kind
+from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements
 from manager.state.colocation import Link, find_group, find_socket_watchers, services_sharing_path
 from manager.state.group_locations import find_task_nodes
 from manager.state.lookup import node_name, summarize_names
@@ -18,10 +19,12 @@ from manager.state.slot_pins import (
     describe_pinned_data,
     inherited_volumes,
     is_pinnable,
+    read_only_local_paths,
     written_local_paths,
 )
 from manager.state.slots import should_task_run
-from manager.state.volumes import describe_nodes, find_volume_placement
+from manager.state.standby import find_service_placements
+from manager.state.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import StoreView
 
 
@@ -30,6 +33,7 @@ def data_location_findings(view: StoreView, service: Service) -> Iterator[Findin
     if is_pinnable(service.spec) and not service.pending_delete:
         yield from dict.fromkeys(_hidden_data_findings(view, service))
         yield from _blocked_failover_findings(view, service)
+        yield from _lacking_path_findings(view, service)
         yield from _split_path_findings(view, service)
         yield from _split_socket_group_findings(view, service)
 
@@ -90,6 +94,25 @@ def _blocked_failover_findings(view: StoreView, service: Service) -> Iterator[Fi
                 )
                 hint = "mount a named volume there instead, with `copies` or with `empty: allowed`"
                 yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
+                return
+
+
+def _lacking_path_findings(view: StoreView, service: Service) -> Iterator[Finding]:
+    """Report the first volume that cannot fail over, because all of its replica nodes lack a path that the service reads."""
+    if not read_only_local_paths(view, service.spec.task_template):
+        return
+    for placement in find_service_placements(view, service):
+        replicas = [node for id in placement.replicas if (node := view.get(Node, id))]
+        for requirement in find_volume_path_requirements(view, placement.spec.name) if replicas else ():
+            is_primary_ready = is_node_ready(view, placement.primary)
+            lacks_path = requirement.is_known_to_lack_path if is_primary_ready else requirement.find_lacking_path
+            if requirement.pin.service_id == service.id and all(lacks_path(node) for node in replicas):
+                path = requirement.find_lacking_path(replicas[0])
+                text = (
+                    f"volume {placement.spec.name} does not fail over automatically, because service {service.spec.name} "
+                    f"reads host path {path}, which node {node_name(replicas[0])} lacks"
+                )
+                yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, f"copy {path} to that node")
                 return
 
 

@@ -16,6 +16,7 @@ from common.model import Node, Service, Task, VolumePlacement
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_node_affinity
+from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.policy import service_policy
 from manager.state.slot_pins import has_task_started, is_pinnable
@@ -104,7 +105,7 @@ def find_node_wait_reason(view: StoreView, service: Service, task: Task) -> str:
         return explain_volume_pinning(view, min(locations), (node.id,))
     if is_pinnable(service.spec) and not _has_other_eligible_node(view, service, node):
         return f"its placement allows only {describe_nodes(view, (node.id,))}"
-    return ""
+    return explain_stranded_slot(view, service, task.slot)
 
 
 def _can_wait(service: Service, task: Task) -> bool:

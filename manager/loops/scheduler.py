@@ -148,7 +148,7 @@ def _schedule_group(
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
     affinity = _node_affinity(view, first, spec, locality, chosen_nodes)
-    allowed = _loads_of_node(ready, affinity.required.node_id) if affinity.required else ready
+    allowed = _allowed_loads(ready, affinity)
     faulty_nodes = failures.faulty_nodes(first.service_id, view.now)
     chooser = NodeChooser(view, first, spec, loads, ready, locality, faulty_nodes, affinity)
     requeue = False
@@ -181,8 +181,18 @@ def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinit
     node_ids = {id for name in locality.missing_volumes for id in locality.volume_nodes[name]}
     if affinity.required:
         node_ids.add(affinity.required.node_id)
+    if affinity.paths:
+        node_ids.add(affinity.paths.pin.node_id)
     nodes = filter(None, (view.get(Node, id) for id in node_ids))
     return Reason.NODE_DOWN if any(node.status.state == "down" for node in nodes) else Reason.NO_SUITABLE_NODE
+
+
+def _allowed_loads(ready: list[NodeLoad], affinity: NodeAffinity) -> list[NodeLoad]:
+    if affinity.required:
+        return _loads_of_node(ready, affinity.required.node_id)
+    if affinity.paths:
+        return [load for load in ready if not affinity.paths.find_lacking_path(load.node)]
+    return ready
 
 
 def _loads_of_node(loads: list[NodeLoad], node_id: str) -> list[NodeLoad]:

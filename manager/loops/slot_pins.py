@@ -24,7 +24,7 @@ from manager.validation.admission import restore_data_retention
 
 
 class SlotPinLoop:
-    """Keys are "slot:<service id>.<slot>", "service:<id>", "unlabeled:<service name>" and "removed:<service name>"."""
+    """Keys are "slot:<service id>.<slot>", "service:<id>", "node:<id>", "unlabeled:<service name>" and "removed:<service name>"."""
 
     name = "pins"
     serial = False
@@ -39,9 +39,12 @@ class SlotPinLoop:
                 return (f"slot:{task.service_id}.{task.slot}",)
             case Service() as service:
                 return self._track_service(service, change)
-            case Node():
+            case Node(id=id):
                 changed = _reported_volume_slots(change.before) ^ _reported_volume_slots(change.after)
-                return sorted({f"slot:{service_id}.{slot}" for service_id, slot, _ in changed})
+                keys = sorted({f"slot:{service_id}.{slot}" for service_id, slot, _ in changed})
+                if _reported_paths(change.before) != _reported_paths(change.after):
+                    keys.append(f"node:{id}")
+                return keys
             case Cluster() as cluster if isinstance(change.before, Cluster):
                 if change.before.shared_paths != cluster.shared_paths:
                     return [f"service:{id}" for id in sorted(self._service_ids)]
@@ -75,6 +78,9 @@ class SlotPinLoop:
             return [*_delete_obsolete_pins(view, subject)]
         if kind == "unlabeled":
             return [*_restore_label(view, subject)]
+        if kind == "node":
+            readers = [pin for pin in view.find(SlotPin, "node", subject) if pin.read_only_paths]
+            return [Requeue(f"slot:{pin.service_id}.{pin.slot}", view.now) for pin in readers]
 
         service_id, _, slot = subject.partition(".")
         service = view.get(Service, service_id)
@@ -103,7 +109,7 @@ def _store_pin(view: StoreView, service: Service, slot: int) -> Iterator[Change]
 
     stored = view.get(SlotPin, pin.id)
     if stored is None:
-        if pin.local_paths or pin.volume_paths or pin.has_ports:
+        if pin.local_paths or pin.read_only_paths or pin.volume_paths or pin.has_ports:
             yield PutObject(replace(pin, id=pin_id(pin.spec.name)))
     elif pin != stored:
         yield PutObject(pin)
@@ -126,8 +132,12 @@ def _delete_obsolete_pins(view: StoreView, service_name: str) -> Iterator[Change
     if view.size(Service, "name", service_name):
         return
     for pin in view.find(SlotPin, "service", service_name):
-        if not pin.local_paths and not pin.has_ports:
+        if pin.local_paths or pin.has_ports:
+            continue
+        if not pin.has_read_only_data:
             yield DeleteObject(pin)
+        elif pin.volume_paths:
+            yield PutObject(replace(pin, volume_paths=[]))
 
 
 def _has_progressed(before: Task | None, after: Task | None) -> bool:
@@ -141,3 +151,7 @@ def _reported_volume_slots(node: object) -> set[tuple[str, int, str]]:
     """Return (service ID, slot, path) for each anonymous volume with data on the node."""
     volumes = node.description.anonymous_volumes if isinstance(node, Node) else None
     return {(volume.service_id, volume.slot, volume.path) for volume in volumes or () if volume.has_data}
+
+
+def _reported_paths(node: object) -> dict[str, str]:
+    return node.description.host_paths if isinstance(node, Node) else {}

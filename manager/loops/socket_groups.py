@@ -13,6 +13,7 @@ from common.model import Node, Service, Task, TaskState
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
 from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
+from manager.scheduling.scheduler.read_only_paths import has_read_only_paths
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.colocation import ColocationGroup, Link, find_group, find_socket_watchers
 from manager.state.group_locations import find_data_nodes, find_socket_group_node
@@ -75,7 +76,7 @@ class SocketGroupLoop:
 
     def _fits(self, view: StoreView, service: Service, task: Task, node_id: str) -> bool:
         load = next((load for load in self._usage.node_loads(view) if load.node.id == node_id), None)
-        if load is None:
+        if load is None or not has_read_only_paths(view, service, task.slot, load.node):
             return False
         filters = (*node_filters_for_task(task, service.spec.task_template), DiskPressureFilter())
         return all(filter.accepts_node(load) for filter in filters)

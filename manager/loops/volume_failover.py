@@ -83,8 +83,8 @@ NO_FAILOVER = FailoverDecision()
 
 
 class VolumePlacementLoop:
-    """Keys are "home:<placement id>", "service:<id>", "node:<id>", "volume:<name>" for a volume removal request, and
-    "project:<name>" for a node's report about the volume of a project path.
+    """Keys are "home:<placement id>", "service:<id>", "node:<id>", "volume:<name>" for a volume removal request,
+    "project:<name>" for a node's report about the volume of a project path, and "path:<path>" for one about a read-only host path.
 
     `heartbeat_age` returns a lower bound on the seconds since the leader last received a node's heartbeat. `leader_age` returns the
     seconds since its election. They must not use the wall clock, which can be changed.
@@ -112,7 +112,8 @@ class VolumePlacementLoop:
                 if _relevant_node_fields(before) == _relevant_node_fields(after):
                     return ()
                 project_volumes = filter(stack_of_project_volume, changed_volume_names(before, after))
-                return (f"node:{id}", *(f"project:{name}" for name in project_volumes))
+                paths = (f"path:{path}" for path in _changed_host_paths(before, after))
+                return (f"node:{id}", *(f"project:{name}" for name in project_volumes), *paths)
             case VolumePlacement(id=id):
                 return (
                     ()
@@ -314,9 +315,16 @@ def _relevant_node_fields(node: object) -> object:
         description.features,
         description.engine.labels,
         description.devices,
+        description.host_paths,
         description.free_space,
         description.volume_copies,
     )
+
+
+def _changed_host_paths(before: object, after: object) -> list[str]:
+    old = before.description.host_paths if isinstance(before, Node) else {}
+    new = after.description.host_paths if isinstance(after, Node) else {}
+    return [path for path, state in new.items() if old.get(path) != state]
 
 
 def _relevant_placement_fields(placement: object) -> object:
@@ -336,6 +344,9 @@ def _placements_for_key(view: StoreView, kind: str, id: str) -> Iterable[VolumeP
             return (placement,) if placement else ()
         case "volume":
             return view.find(VolumePlacement, "name", id)
+        case "path":
+            readers = view.find(Service, "read_only_path", id)
+            return [placement for reader in readers for placement in _placements_for_key(view, "service", reader.id)]
         case "service":
             service = view.get(Service, id)
             names = sorted(mounted_volume_names(view, service) if service else ())

@@ -141,7 +141,11 @@ def _remove_anonymous_volumes_and_pins(
     if any(runtime_policy(service.spec.labels).retains_data for service in removed):
         yield from _request_volume_removal(view, anonymous_volume_pattern(stack), stack, ids)
     for pin in view.find(SlotPin, "stack", stack):
-        if not pin.local_paths:  # host paths are not deleted, so their pins stay
+        if pin.local_paths:
+            continue  # host paths are not deleted, so their pins stay
+        if pin.has_read_only_data:
+            yield PutObject(replace(pin, volume_paths=[], has_ports=False))
+        else:
             yield DeleteObject(pin)
 
 

@@ -107,6 +107,10 @@ def _select_source(name: str, pins: Sequence[SlotPin], source: str) -> str:
 
 def _check_port_can_move(view: StoreView, service: Service, pins: Sequence[SlotPin]) -> None:
     """Raise Conflict if only a port pins the service, because its tasks would stay with their named volume anyway."""
+    source = view.get(Node, pins[0].node_id)
+    is_source_usable = source is not None and source.status.is_in_service and source.spec.availability == "active"
+    if not is_source_usable and any(pin.has_read_only_data for pin in pins):
+        return  # releasing the read-only paths lets the volume move or fail over
     volumes = placed_volume_names(service)
     if volumes and not any(without_shared_paths(view, pin.local_paths) or pin.volume_paths for pin in pins):
         raise Conflict(
@@ -131,6 +135,7 @@ def _linked_services(view: StoreView, service: Service | None, pins: Sequence[Sl
 
 def move_pin(view: StoreView, pin: SlotPin, target: Node) -> Iterator[Change]:
     moved = replace(pin, node_id=target.id, node_name=node_name(target), volume_paths=[], repinned_at=view.now)
+    moved = replace(moved, read_only_paths=dict.fromkeys(pin.read_only_paths, ""))
     if pin.service_name:
         yield PutObject(replace(moved, id=pin.id or pin_id(pin.spec.name)))
         for placement in find_slot_placements(view, pin.service_id, pin.slot):

@@ -29,7 +29,7 @@ from common.model import (
 from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume, slot_pin_name
 from common.one_off import ONE_OFF_LABEL
-from common.specs.bind_mounts import is_within, mounted_host_paths, writable_host_paths
+from common.specs.bind_mounts import is_within, mounted_host_paths, reported_host_paths, writable_host_paths
 from common.specs.official_images import pinned_official_image
 from manager.state.lookup import node_name
 from manager.state.slot_volumes import find_slot_placements
@@ -71,6 +71,10 @@ def written_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
 
 def mounted_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
     return without_shared_paths(view, mounted_host_paths(template))
+
+
+def read_only_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
+    return without_shared_paths(view, reported_host_paths(template))
 
 
 def paths_overlap(path: str, others: Collection[str]) -> bool:
@@ -156,16 +160,15 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
 
     pin = stored or new_slot_pin(service, slot)
     if pin.node_id != node_id:
-        pin = replace(
-            pin, node_id=node_id, node_name=node_id, host_paths=[], imported_paths=[], volume_paths=[], has_ports=False
-        )
+        pin = replace(pin, node_id=node_id, node_name=node_id, has_ports=False)
+        pin = replace(pin, host_paths=[], imported_paths=[], read_only_paths={}, volume_paths=[])
     if pin.service_id != service.id:
         pin = replace(pin, service_id=service.id, volume_paths=[])
     if task is not None and task.node_id == node_id:
         pin = _with_task_usage(view, pin, service, task)
     if node := view.get(Node, node_id):
         paths = [path for path in _volumes_with_data(service, slot, node) if _is_path_in_use(service, pin, task, path)]
-        pin = replace(pin, node_name=node_name(node), volume_paths=paths)
+        pin = replace(pin, node_name=node_name(node), volume_paths=paths, read_only_paths=_path_states(pin, node))
     if moved_paths := {each.owner.path for each in placements if each.owner and each.owner.has_data}:
         pin = replace(pin, volume_paths=sorted({*pin.volume_paths, *moved_paths}))  # the node reports them later
     return pin
@@ -283,7 +286,18 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     neighbors = (other for other in find_imported_path_pins(view, service, template) if other.node_id == pin.node_id)
     shared = {path for other in neighbors for path in other.imported_paths}.intersection(mounted_host_paths(template))
     imported = sorted({*pin.imported_paths, *shared})
-    return replace(pin, host_paths=paths, imported_paths=imported, writer_image=image, has_ports=has_ports)
+    read_only = {path: pin.read_only_paths.get(path, "") for path in read_only_local_paths(view, template)}
+    pin = replace(pin, host_paths=paths, imported_paths=imported, read_only_paths=read_only)
+    return replace(pin, writer_image=image, has_ports=has_ports)
+
+
+def _path_states(pin: SlotPin, node: Node) -> dict[str, str]:
+    """Update the recorded states from the node's report. One that is shutting down may have unmounted its disks already."""
+    states = dict(pin.read_only_paths)
+    for path, recorded in pin.read_only_paths.items():
+        if node.status.is_in_service or not recorded:
+            states[path] = node.description.host_paths.get(path, recorded)
+    return states
 
 
 def _reported_volumes(node: Node) -> Iterable[AnonymousVolume]:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from common.compose.runtime_policy import runtime_policy
 from common.model import Service
-from common.specs.bind_mounts import mounted_host_paths, parent_directories
+from common.specs.bind_mounts import mounted_host_paths, parent_directories, reported_host_paths
 
 
 def host_path_keys(paths: Iterable[str]) -> Iterable[str]:
@@ -30,3 +30,9 @@ def service_host_path_keys(service: Service) -> Iterable[str]:
     if not runtime_policy(service.spec.labels).retains_data:
         return ()
     return host_path_keys(mounted_host_paths(service.spec.task_template))
+
+
+def service_read_only_path_keys(service: Service) -> list[str]:
+    if not runtime_policy(service.spec.labels).retains_data:
+        return []
+    return reported_host_paths(service.spec.task_template)

@@ -42,7 +42,7 @@ from common.web.service_routes import (
     explicit_web_routes,
     referenced_traefik_middlewares,
 )
-from manager.store.host_path_keys import host_path_keys, service_host_path_keys
+from manager.store.host_path_keys import host_path_keys, service_host_path_keys, service_read_only_path_keys
 from manager.store.resource_keys import resource_key, revision_resource_keys, spec_resource_keys, template_resource_keys
 
 KeyExtractor = Callable[[Any], Iterable[str]]
@@ -319,6 +319,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
         "host_path": _index_on("spec")(service_host_path_keys),
+        "read_only_path": _index_on("spec")(service_read_only_path_keys),
         "loopback": _index_on("spec")(_loopback_keys),
         "docker_socket": _index_on("spec")(_docker_socket_keys),
         "failing_requests": _index_on("request_failures")(

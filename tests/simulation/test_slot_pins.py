@@ -347,7 +347,6 @@ def test_rebalancing_skips_replicas_with_data(cluster: Simulation, has_data: boo
 @pytest.mark.parametrize(
     "spec",
     [
-        service(bind("/srv/db", read_only=True), count=3),
         service(bind("/etc/localtime"), bind("/var/run/docker.sock"), count=3),
         service(count=3, port=replace(LOOPBACK, published_port=0)),
         replace(service(bind("/srv/db"), count=3), labels={}),

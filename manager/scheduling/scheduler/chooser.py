@@ -28,6 +28,7 @@ from manager.scheduling.scheduler.filters import (
 )
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
+from manager.scheduling.scheduler.read_only_paths import ReadOnlyPathFilter
 from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.standby import find_standby_nodes, lacks_standby_image, standby_group
@@ -57,7 +58,8 @@ class NodeChooser:
         self._has_unschedulable_nodes = len(ready) < len(loads)
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
         task_filters = node_filters_for_task(first, spec)
-        self._filters = (*pinned, *task_filters, *([locality] if locality.volume_nodes else ()))
+        paths = [ReadOnlyPathFilter(view, affinity.paths)] if affinity.paths else []
+        self._filters = (*pinned, *task_filters, *paths, *([locality] if locality.volume_nodes else ()))
         self._pressure = DiskPressureFilter()
         self._pipeline = NodeFilterPipeline((*self._filters, self._pressure), filterfalse(is_schedulable, loads))
         has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))

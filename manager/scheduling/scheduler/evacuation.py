@@ -12,6 +12,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement,
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
 from manager.scheduling.scheduler.filters import DiskPressureFilter, is_schedulable, node_filters_for_task
+from manager.scheduling.scheduler.read_only_paths import has_read_only_paths
 from manager.scheduling.scheduler.replicas import can_host_volumes, failover_candidates, recently_failed_targets
 from manager.scheduling.scheduler.usage import compute_node_load, task_reservation
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
@@ -73,7 +74,7 @@ def _may_save_data_on_stop(view: StoreView, service: Service, task: Task) -> boo
 def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
     load = compute_node_load(view, node)
     for service, task in tasks:
-        if service.id in node.description.standby_errors:
+        if service.id in node.description.standby_errors or not has_read_only_paths(view, service, task.slot, node):
             return False
         template = service.spec.task_template
         filters = (*node_filters_for_task(task, template), DiskPressureFilter())

@@ -10,7 +10,7 @@ While a stack is being imported from Docker Compose, that node takes precedence.
 
 A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty
 anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
-its whole group.
+its whole group. It moves only to a node with its read-only host paths (manager/scheduling/scheduler/read_only_paths.py).
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from common.model import Node, Service, SlotPin, SlotPinSpec, Task, TaskSpec, Vo
 from common.model.service import NodePin
 from common.specs.bind_mounts import mounted_host_paths
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
+from manager.scheduling.scheduler.read_only_paths import PathRequirement, find_path_requirement
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.colocation import SERVICE_LINKS, ColocationGroup, Link, find_group, has_constraints, has_socket_link
 from manager.state.group_locations import find_socket_group_node
@@ -61,6 +62,7 @@ class NodeAffinity(NamedTuple):
     required: NodePin | None = None
     preferred: frozenset[str] = frozenset()
     is_socket_group_node: bool = False  # the preferred node applies even if the service keeps failing there
+    paths: PathRequirement | None = None  # what the other nodes need, if no node is required
 
 
 NO_AFFINITY = NodeAffinity()
@@ -115,13 +117,22 @@ def find_node_affinity(
         return _require_data(view, service, shared, f"host path {path}")
     if pin and _keeps_ports(view, service, pin, template):
         return _require_ports(view, service, pin)
+
+    preference = _find_preferred_nodes(view, group, slot, pin, assigned or {})
+    return preference._replace(paths=find_path_requirement(view, service, slot, template))
+
+
+def _find_preferred_nodes(
+    view: StoreView, group: ColocationGroup, slot: int, pin: SlotPin | None, assigned: Mapping[str, str]
+) -> NodeAffinity:
+    service = group.services[0]
     if has_socket_link(view, service):
-        return _prefer_socket_group_node(view, find_group(view, service, [Link.SOCKET]), assigned or {})
+        return _prefer_socket_group_node(view, find_group(view, service, [Link.SOCKET]), assigned)
 
     volume_node = find_node_with_anonymous_volumes(view, service.spec.name, slot)
     if pin and (pin.id or volume_node):
         return NodeAffinity(preferred=frozenset((pin.node_id,)))
-    return _prefer_group_node(view, group, assigned or {})
+    return _prefer_group_node(view, group, assigned)
 
 
 def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | None:

@@ -16,6 +16,7 @@ from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
+from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements, has_read_only_paths
 from manager.scheduling.scheduler.usage import compute_node_load
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
@@ -52,7 +53,10 @@ def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Nod
 
 def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether all services that use the volume could follow it to the node. A replica needs only their constraints."""
-    return satisfies_constraints(view, placement, node) and not find_volume_anchor(view, placement.spec.name, node.id)
+    if not satisfies_constraints(view, placement, node) or find_volume_anchor(view, placement.spec.name, node.id):
+        return False
+    requirements = find_volume_path_requirements(view, placement.spec.name)
+    return node.id == placement.primary or not any(each.find_lacking_path(node) for each in requirements)
 
 
 def has_free_space(placement: VolumePlacement, node: Node) -> bool:
@@ -126,10 +130,17 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
         key=lambda id: (not has_current_replica(placement, id), id),
     )
     # The only manager comes last: while it is down, its replica cannot renew the primary's lease, so the writers are fenced.
+    # Only a node that lacks a read-only host path is worse, because the volume cannot fail over to it.
     manager_id = manager.id if (manager := find_sole_manager(view)) else ""
-    is_short = len({*retained} - {manager_id}) < count
+    requirements = [*find_volume_path_requirements(view, placement.spec.name)]
+
+    def lacks_path(id: str) -> bool:
+        node = view.get(Node, id)
+        return node is not None and any(each.is_known_to_lack_path(node) for each in requirements)
+
+    is_short = sum(id != manager_id and not lacks_path(id) for id in retained) < count
     new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []
-    desired = sorted((*retained, *new), key=lambda id: id == manager_id)[:count]
+    desired = sorted((*retained, *new), key=lambda id: (lacks_path(id), id == manager_id))[:count]
     # The target of a move replaces no replica, because it is about to become the primary.
     lasting = [id for id in desired if has_current_replica(placement, id) and id != placement.move_target]
     if len(lasting) < count:
@@ -182,6 +193,8 @@ def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> boo
     tasks = view.find(Task, "slot", f"{owner.service_id}.{owner.slot}")
     if service is None or not tasks:
         return True
+    if not has_read_only_paths(view, service, owner.slot, node):
+        return False
     newest = max(tasks, key=lambda task: task.created_at)
     load = compute_node_load(view, node)
     return all(each.accepts_node(load) for each in node_filters_for_task(newest, service.spec.task_template))

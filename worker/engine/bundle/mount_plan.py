@@ -20,6 +20,7 @@ from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.mounts import missing_bind_source_message
 from worker.engine.spec.security import parse_security
+from worker.host.bind_sources import create_bind_source
 from worker.images.store import LocalImageStore
 from worker.runtime import selinux
 from worker.runtime.init import INIT_MOUNT_PATH, find_init_binary
@@ -131,8 +132,7 @@ def _prepare_bind_source(point: MountPoint, owner: tuple[int, int]) -> str:
     if not path.exists():
         if not point.create_source:
             raise InvalidArgument(f'invalid mount config for type "bind": {missing_bind_source_message(point.source)}')
-        path.mkdir(mode=0o755, parents=True, exist_ok=True)
-        os.chown(path, *owner)
+        create_bind_source(path, owner)
     check_mount_propagation(point)
     return point.source
 

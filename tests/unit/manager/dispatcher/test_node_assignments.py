@@ -403,3 +403,20 @@ async def test_route_ports_are_computed_once_per_service_version(
     await harness.store.commit([PutObject(service)])  # the view is now ahead of the subscription index
     harness.worker()
     assert len(versions) == len({*versions}) == 2
+
+
+async def test_every_node_receives_the_read_only_host_paths_while_a_service_mounts_them(
+    harness: AssignmentsHarness,
+) -> None:
+    worker = harness.worker()
+    mounts = [Mount(type="bind", source=path, target=path, read_only=True) for path in ("/etc/site", "/etc/localtime")]
+    template = replace(WEB.spec.task_template, container_spec=ContainerSpec(image="hello", mounts=mounts))
+    spec = replace(WEB.spec, name="site", labels={"shoal.as-project": ""}, task_template=template)
+    await harness.commit(PutObject(Service(id="site", spec=spec)))
+    assert worker.receive_update()[0].host_paths == {"/etc/site": True}
+
+    older = NodeAssignments("older", SubscriptionIndex(), lambda: None, lambda _: None, features=())
+    assert not older.take_snapshot(harness.store.view()).host_paths
+
+    await harness.commit(DeleteObject(harness.store.view().get(Service, "site")))
+    assert worker.receive_update()[1] == {"host_paths": ["/etc/site"]}
