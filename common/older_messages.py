@@ -13,6 +13,7 @@ _TASK_MESSAGES = {
     "listening, but unhealthy": Reason.LISTENING_UNHEALTHY,
     "started, and still loading": Reason.LOADING,
     "starting again": Reason.RESTARTING,
+    "node was shut down": Reason.NODE_SHUT_DOWN,  # of version 0.4.0
 }
 _PHRASES = {  # the first match applies
     "has the new version; the rest ": Reason.AWAITS_PROMOTION,

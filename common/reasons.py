@@ -28,11 +28,13 @@ class Reason(StrEnum):
     LISTENING_UNHEALTHY = "listening_unhealthy"  # past its startup
     NONZERO_EXIT = "nonzero_exit"
     NODE_FAILED = "node_failed"  # the node returned, without a record of the exit
+    NODE_SHUT_DOWN = "node_shut_down"  # cleanly; reported after the boot
     DEPENDENCY_RESTARTING = "dependency_restarting"  # after a crash, but not in a crash loop
     AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
 
 
 VOLUME_WAITS = (Reason.VOLUME_MOVING, Reason.VOLUME_FAILOVER)
+BOOT_REASONS = (Reason.NODE_FAILED, Reason.NODE_SHUT_DOWN)
 PORT_WAITS = (Reason.PORT_WAIT, Reason.WRONG_PORT)
 UNHEALTHY_REASONS = (Reason.UNHEALTHY, Reason.LISTENING_UNHEALTHY, Reason.PORT_TIMEOUT)
 

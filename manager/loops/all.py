@@ -74,7 +74,7 @@ def create_control_loops(
         JobLoop(ids),
         RollingUpdateLoop(ids, keep_values),
         ServiceDependencyLoop(),
-        TaskRestartLoop(ids),
+        TaskRestartLoop(ids, leader_age),
         UpdateGapLoop(),
         NetworkAllocationLoop(),
         TaskRebalancer(usage, ids),

@@ -2,14 +2,14 @@
 
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
 (manager/loops/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
-then.
+then. After a boot, it also waits for its dependencies (manager/state/boot_order.py).
 
 On a drained node, a task of a start-first service instead keeps running until its successor is healthy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -28,12 +28,14 @@ from manager.loops.restart_backoff import (
     restart_due_at,
 )
 from manager.scheduling.scheduler.evacuation import must_evacuate_task
+from manager.state.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
 from manager.state.canary import is_update_paused
 from manager.state.dependencies import is_update_in_progress
 from manager.state.disruption import is_running_healthy
 from manager.state.runs import active_job_runs
 from manager.state.slots import (
     EXITED_STATES,
+    IdGenerator,
     awaits_dependencies,
     can_keep_tasks,
     choose_task_version,
@@ -60,6 +62,7 @@ from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
 DRAIN_POLL_INTERVAL = timedelta(seconds=1)  # while a task on a drained node waits for its replacement
+BOOT_POLL_INTERVAL = timedelta(seconds=0.5)  # while a task waits for a dependency after a boot
 
 
 class TaskRestartLoop(TaskCreatingLoop):
@@ -72,6 +75,10 @@ class TaskRestartLoop(TaskCreatingLoop):
     name = "restart"
     serial = False
     kinds = (TaskEvent.LIFECYCLE, TaskEvent.PROGRESS, Node, Service)
+
+    def __init__(self, ids: IdGenerator, leader_age: Callable[[], float]) -> None:
+        super().__init__(ids)
+        self._leader_age = leader_age
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         subject = change.object
@@ -132,7 +139,8 @@ class TaskRestartLoop(TaskCreatingLoop):
         """Start the task when it is due. Replace it if its version was superseded, or if it has a temporary address."""
         version = task.spec_version if is_job(service) else choose_task_version(service, tasks, task)
         if version == task.spec_version and not has_temporary_address(service, task):
-            yield from _start_when_due(view, service, tasks, task)
+            is_new_leader = self._leader_age() < STATUS_REPORT_PERIOD.total_seconds()
+            yield from _start_when_due(view, service, tasks, task, is_new_leader=is_new_leader)
             return
 
         yield shut_down_task(task)
@@ -278,7 +286,9 @@ def _awaits_registration(node: Node | None) -> bool:
     return node is not None and node.status.is_shutting_down
 
 
-def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: Task) -> Iterator[Change | Requeue]:
+def _start_when_due(
+    view: StoreView, service: Service, tasks: list[Task], task: Task, *, is_new_leader: bool
+) -> Iterator[Change | Requeue]:
     """Start a held task once its predecessors have stopped and the delay since its creation has expired."""
     if awaits_dependencies(service) and task.spec_version == service.spec_version:
         return
@@ -289,6 +299,8 @@ def _start_when_due(view: StoreView, service: Service, tasks: list[Task], task: 
         task = replace(task, consecutive_restarts=1)  # created by an older release that did not count restarts
     if at := restart_due_at(view, service, task):
         yield Requeue(f"slot:{slot_key(task)}", at)
+    elif find_booting_dependency(view, service, task, is_new_leader=is_new_leader):
+        yield Requeue(f"slot:{slot_key(task)}", view.now + BOOT_POLL_INTERVAL)
     else:
         yield PutObject(replace(task, desired_state=TaskState.COMPLETE if is_job(service) else TaskState.RUNNING))
 

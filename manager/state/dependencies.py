@@ -5,6 +5,7 @@ manager/state/health.py explains the wait to users.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 
 from common.model import Service, ServiceSpec, Task
@@ -33,6 +34,23 @@ def resolve_dependency(view: StoreView, service: Service, dependency: Dependency
     """Return the service that `dependency` refers to, unless it is missing or being deleted."""
     name = qualify_service_name(service.spec, dependency.service)
     return next((target for target in view.find(Service, "name", name) if not target.pending_delete), None)
+
+
+def list_running_dependencies(view: StoreView, service: Service) -> Iterator[tuple[Dependency, Service]]:
+    """Yield the dependencies that have to run, including those of the jobs that the service depends on."""
+    visited = {service.id}
+    dependents = [service]
+    while dependents:
+        dependent = dependents.pop()
+        for dependency in dependent.spec.depends_on:
+            target = resolve_dependency(view, dependent, dependency)
+            if target is None:
+                continue
+            if dependency.condition != "completed":
+                yield dependency, target
+            elif target.id not in visited:
+                visited.add(target.id)
+                dependents.append(target)
 
 
 def is_awaited_to_complete(view: StoreView, service: Service) -> bool:

@@ -13,6 +13,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
 from common.model.service import Dependency
 from common.reasons import PORT_WAITS, Reason
 from common.text.update_failure import summarize_update_failure
+from manager.state.boot_order import find_booting_dependency
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.dependencies import (
     find_dependency_cycle,
@@ -113,6 +114,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
             _assess_dependencies(view, service)
             or _assess_disruption(view, service)
             or _assess_node_wait(view, service)
+            or _assess_boot_wait(view, service)
             or _assess_task_errors(view, service)
             or _assess_progress(view, service, counts)
         )
@@ -176,7 +178,8 @@ def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
 
 def describe_service_wait(view: StoreView, service: Service) -> str:
     """Return a user-facing description of what the service is waiting for, or ""."""
-    return (_assess_dependencies(view, service) or _assess_disruption(view, service) or ("", ""))[1]
+    wait = _assess_dependencies(view, service) or _assess_disruption(view, service) or _assess_boot_wait(view, service)
+    return wait.reason if wait else ""
 
 
 def previous_task_error(view: StoreView, task: Task) -> str:
@@ -264,6 +267,16 @@ def _assess_node_wait(view: StoreView, service: Service) -> Assessment | None:
     if task is None:
         return None
     return Assessment(DEGRADED, f"waiting for its node: {task.node_wait_reason}", find_task_reason(view, service, task))
+
+
+def _assess_boot_wait(view: StoreView, service: Service) -> Assessment | None:
+    task = next(tasks_in_phase(view, service, "pending"), None) if service.spec.depends_on else None
+    if task is None or task.desired_state is not TaskState.READY:
+        return None
+    dependency = find_booting_dependency(view, service, task)
+    if dependency is None:
+        return None
+    return Assessment(CONVERGING, f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}")
 
 
 def _blocking_dependency(view: StoreView, service: Service) -> Dependency | None:

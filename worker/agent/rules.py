@@ -310,7 +310,7 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
     if tracked.should_stop:
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if tracked.observed.stopped_by_shutdown:
-        return _host_shutdown_status(tracked, now)
+        return _host_shutdown_status(tracked, now).with_reason(Reason.NODE_SHUT_DOWN)
     if tracked.observed.fencing_reason:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
     if tracked.observed.failure:
