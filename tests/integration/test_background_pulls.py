@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import NodeDescription
+from common.model.image_collection import ImageCollectionState
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
-from tests.harness.image_store import image_store
-from tests.harness.images import layer
+from tests.harness.image_store import image_store, load
+from tests.harness.images import archive, layer
 from tests.harness.registry import FakeRegistry
 from tests.harness.tasks import task
 from worker.agent.standby_images import StandbyImages
@@ -53,6 +54,24 @@ async def test_standby_image_gives_way_on_a_full_disk_unless_a_task_needs_it() -
             standby.set_desired(replace(assignments, tasks=tasks), confirmed=True)
             await standby.reclaim_space(0)
             assert has_image(store, image) == bool(tasks)
+
+
+@pytest.mark.parametrize("origin", ["built here", "pulled by a user"])
+async def test_full_disk_spares_a_standby_image_that_no_task_has_pulled(origin: str) -> None:
+    async with empty_node() as (store, distribution, image):
+        if origin == "built here":  # by a deploy, so it is collectible, but no registry has it
+            image = "db:local"
+            [built] = await load(store, archive([layer({"file": b"local"})], [image]))
+            store.components.catalog.set_collection_state(built.id, ImageCollectionState())
+        standby = StandbyImages(store, distribution, list, lambda: 1 << 20)
+        standby.set_desired(Assignments(standby={"shop": [task(image=image)]}), confirmed=True)
+        if origin == "pulled by a user":
+            await standby.pull_missing()
+            stored = store.find(image)
+            stored.record = replace(stored.record, collection=None)
+
+        await standby.reclaim_space(0)
+        assert has_image(store, image)
 
 
 async def test_import_pulls_an_image_that_docker_exports_without_layers() -> None:
