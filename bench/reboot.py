@@ -1,4 +1,5 @@
-"""Measures reboots and power failures of three managers with default settings, whose volumes are on XFS.
+"""Measures reboots and power failures of three managers, and reboots of a manager with one worker. The settings are the defaults,
+and the volumes are on XFS.
 
 A site writes to PostgreSQL on each visit. SHOAL_BENCH_MB sets the size of the database, whose image comes from an external registry.
 """
@@ -28,6 +29,7 @@ from tests.harness.pooled_site import database_command, site_command
 from tests.projects.mirror import MIRROR_URL, start_mirror
 
 TIMEOUT = 900  # seconds
+REBOOT_TIME = 30  # seconds for which one of two servers stays off
 _REGISTRY = MIRROR_URL.removeprefix("http://")
 _SITE_PORT = 8000
 _STATIC_PORT = 8080
@@ -42,12 +44,29 @@ cd $(ls -d /usr/lib/postgresql/*/bin | tail -n 1)
 
 
 def main() -> Iterator[BenchResult]:
+    yield from measure_three_servers()
+    yield from measure_two_servers()
+
+
+@contextmanager
+def _deployed_site(managers: int, workers: int, static_replicas: int) -> Iterator[Site]:
     with (
         TemporaryDirectory(dir="/var/tmp", prefix="shoal-reboot-") as disks,
-        lab(3, 0, "--insecure-registries", _REGISTRY, new=True) as testbed,
+        lab(managers, workers, "--insecure-registries", _REGISTRY, new=True) as testbed,
     ):
         site = Site(testbed, Path(disks))
-        site.deploy(int(os.environ.get("SHOAL_BENCH_MB", "2000")))
+        site.deploy(int(os.environ.get("SHOAL_BENCH_MB", "2000")), static_replicas)
+        yield site
+
+
+def measure_two_servers() -> Iterator[BenchResult]:
+    with _deployed_site(managers=1, workers=1, static_replicas=1) as site:
+        yield site.measure_worker_reboot()
+        yield from site.measure_manager_reboot()
+
+
+def measure_three_servers() -> Iterator[BenchResult]:
+    with _deployed_site(managers=3, workers=0, static_replicas=3) as site:
         with site.registry_outage():  # first, while the replica's node has never run the image
             without_registry = site.time_power_failure()
         yield BenchResult(
@@ -60,7 +79,7 @@ def main() -> Iterator[BenchResult]:
         yield from site.measure_rolling_reboot()
 
 
-def _build_project() -> dict[str, object]:
+def _build_project(static_replicas: int) -> dict[str, object]:
     host_mounts = [f"{path}:{path}:ro" for path in HOST_MOUNTS]
     services: dict[str, dict[str, object]] = {
         "db": {
@@ -79,7 +98,7 @@ def _build_project() -> dict[str, object]:
             "command": ["sh", "-c", "echo served >/index.html; exec httpd -f -h /"],
             "healthcheck": {"test": "wget -q -O /dev/null 127.0.0.1"},
             "ports": [f"{_STATIC_PORT}:80"],
-            "deploy": {"replicas": 3},
+            "deploy": {"replicas": static_replicas},
         },
     }
     defaults = {"image": "busybox", "restart": "always", "init": True}
@@ -95,7 +114,7 @@ class Site:
         self._lab = testbed
         self._disks = disks
 
-    def deploy(self, megabytes: int) -> None:
+    def deploy(self, megabytes: int, static_replicas: int) -> None:
         for host in self._lab.hosts:
             host.run("truncate", "--size", "32G", str(self._disks / host.name))
             host.run("mkfs.xfs", "-q", "-m", "reflink=1,rmapbt=0", str(self._disks / host.name))
@@ -104,7 +123,7 @@ class Site:
         start_mirror(self._lab, {"postgres:1": archive([busybox_layer(), layer({"release": b"1"})], [])})
 
         file = self._lab.folder.path / "site.json"
-        file.write_text(json.dumps(_build_project()))
+        file.write_text(json.dumps(_build_project(static_replicas)))
         self._lab.hosts[0].shoal("up", "--wait", "-f", str(file), timeout=TIMEOUT)
         primary = self._wait_until_settled()
         [container] = service_containers(primary, "site_db")
@@ -147,6 +166,52 @@ class Site:
 
         yield BenchResult(name="reboot_write_pause_worst", value=max(pauses), unit="s")
         yield BenchResult(name="rolling_reboot_failed", value=failures, unit="req", peer="sent", peer_value=requests)
+
+    def measure_worker_reboot(self) -> BenchResult:
+        """Reboot the worker while it has the database, and write through the manager."""
+        manager, worker = self._lab.hosts
+        if self._wait_until_settled() is not worker:
+            manager.shoal("volume", "move", "site_data", worker.name, timeout=TIMEOUT)
+            self._lab.cluster.until(
+                lambda: service_containers(worker, "site_db"), "the database has moved", timeout=TIMEOUT
+            )
+            self._wait_until_settled()
+
+        with self._record_writes(manager) as times:
+            off_time = self._reboot(worker)
+        pause = max(later - earlier for earlier, later in pairwise(times))
+        return BenchResult(
+            name="two_servers_worker_reboot_write_pause", value=pause, unit="s", peer="server off", peer_value=off_time
+        )
+
+    def measure_manager_reboot(self) -> Iterator[BenchResult]:
+        """Reboot the manager while it has the only task of the static site, and request that through the worker."""
+        manager, worker = self._lab.hosts
+        self._wait_until_settled()
+        if not service_containers(manager, "site_static"):
+            raise LabError("the worker's reboot has not moved the static site to the manager")
+
+        with load(self._lab, _STATIC_PORT, hosts=[worker.ip], concurrency=2, pause=0.02) as static:
+            off_time = self._reboot(manager)
+        outage = max(static.failed_at, default=0) - min(static.failed_at, default=0)
+        yield BenchResult(
+            name="two_servers_manager_reboot_outage", value=outage, unit="s", peer="server off", peer_value=off_time
+        )
+        yield BenchResult(
+            name="two_servers_manager_reboot_failed",
+            value=len(static.failed_at),
+            unit="req",
+            peer="sent",
+            peer_value=static.count,
+        )
+
+    def _reboot(self, host: Host) -> float:
+        """Return the seconds from the end of the shutdown until the node is ready again."""
+        host.shut_down(TIMEOUT)
+        stopped_at = time.monotonic()
+        time.sleep(REBOOT_TIME)
+        self._boot(host)
+        return time.monotonic() - stopped_at
 
     @contextmanager
     def _record_writes(self, host: Host) -> Iterator[list[float]]:
