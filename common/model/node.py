@@ -168,10 +168,12 @@ class NodeShutdown(Spec, frozen=True, kw_only=True):
     """Records a clean shutdown of a node's host, until its next daemon connects.
 
     - `evacuating`: the node waits for its tasks and volumes to move.
+    - `loses_quorum`: the other managers have no quorum, so only tasks without volumes move.
     - `final_syncs`: by volume name, the time of a snapshot that was taken after all writers had stopped.
     """
 
     evacuating: bool = False
+    loses_quorum: bool = False
     final_syncs: dict[str, datetime] = {}
 
 

@@ -8,7 +8,6 @@ from common.model import Node, VolumePlacement
 from common.model.feature_gates import PLANNED_SHUTDOWNS
 from common.model.node import NodeShutdown
 from common.protocol.wire import ShutdownReport
-from manager.scheduling.scheduler.evacuation import keeps_quorum_without
 from manager.store.base import StoreView
 from manager.validation.version_skew import find_outdated_manager
 
@@ -18,10 +17,18 @@ def with_shutdown_report(view: StoreView, node: Node, report: ShutdownReport) ->
     if find_outdated_manager(view, PLANNED_SHUTDOWNS):
         return node
 
-    has_ended = node.status.shutdown is not None and not node.status.shutdown.evacuating
-    evacuating = report.can_wait and not has_ended and keeps_quorum_without(view, node.id)
+    previous = node.status.shutdown or NodeShutdown(evacuating=True)
+    has_receiver = any(other.id != node.id and other.status.is_in_service for other in view.all(Node))
+    evacuating = report.can_wait and previous.evacuating and has_receiver
+    loses_quorum = previous.loses_quorum or not keeps_quorum_without(view, node.id)
     own_volumes = {placement.spec.name for placement in view.find(VolumePlacement, "primary", node.id)}
     final_syncs = {name: taken_at for name, taken_at in report.final_syncs.items() if name in own_volumes}
 
-    shutdown = NodeShutdown(evacuating=evacuating, final_syncs=final_syncs)
+    shutdown = NodeShutdown(evacuating=evacuating, loses_quorum=loses_quorum, final_syncs=final_syncs)
     return replace(node, status=replace(node.status, shutdown=shutdown))
+
+
+def keeps_quorum_without(view: StoreView, node_id: str) -> bool:
+    managers = view.find(Node, "role", "manager")
+    remaining = [node for node in managers if node.id != node_id and node.status.is_in_service]
+    return 2 * len(remaining) > len(managers)

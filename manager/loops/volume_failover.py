@@ -34,7 +34,6 @@ from manager.loops.reprovision import release_volume_if_node_lost
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
     failover_candidates,
-    has_current_replica,
     next_replica_check,
     rank_failover_nodes,
     select_replica_nodes,
@@ -42,6 +41,7 @@ from manager.scheduling.scheduler.replicas import (
 from manager.state.colocation import colocated_volumes
 from manager.state.data_images import find_writer_images, merge_writer_images
 from manager.state.disruption import find_unhealthy_sibling_task
+from manager.state.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_final_sync, has_missed_final_sync
 from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run, shut_down_task
@@ -70,7 +70,6 @@ from manager.state.volumes import (
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 
 _STATE_WITH_DATA = VolumeState(epoch=1)
-OUTAGE_TIMEOUT_FACTOR = 5  # multiplies the failover timeout after a cluster-wide outage
 REQUEUE_MARGIN = 0.05  # seconds added to a timeout, so that it has expired on requeue
 
 
@@ -264,21 +263,25 @@ class VolumePlacementLoop:
             if not is_ready:
                 silence = min(silence, self._heartbeat_age(candidate.id))
 
-            remaining = self._failover_timeout(placement, candidate.id) - silence
+            remaining = self._failover_timeout(view, placement, candidate.id) - silence
             if remaining > 0:
                 return FailoverDecision(recheck_after=remaining + REQUEUE_MARGIN)
             if is_ready:  # even if it is unschedulable: the volume then moves without data loss
                 return FailoverDecision(successor=candidate.id)
         return NO_FAILOVER
 
-    def _failover_timeout(self, placement: VolumePlacement, replica_id: str) -> float:
-        """Return the failover timeout in seconds. It is longer after a cluster-wide outage, because the primary may be booting.
+    def _failover_timeout(self, view: StoreView, placement: VolumePlacement, replica_id: str) -> float:
+        """Return the failover timeout in seconds. It is longer if the primary may be booting, with writes that the replica lacks.
 
-        The signs of such an outage are that the replica's node has restarted, and that this leader has never heard from the primary.
+        That is the case after a shutdown without the final sync, and after a cluster-wide outage. The signs of such an outage are
+        that the replica's node has restarted, and that this leader has never heard from the primary.
         """
         leader_age = self._leader_age()  # read first, because both ages grow
         is_outage = placement.states[replica_id].restarted and self._heartbeat_age(placement.primary) >= leader_age
-        return placement.spec.failover_after / 10**9 * (OUTAGE_TIMEOUT_FACTOR if is_outage else 1)
+        timeout = placement.spec.failover_after / 10**9
+        if is_outage or has_missed_final_sync(view, placement, replica_id):
+            return timeout * OUTAGE_TIMEOUT_FACTOR
+        return timeout
 
 
 def _next_spec(view: StoreView, placement: VolumePlacement) -> VolumePlacementSpec:
@@ -379,7 +382,7 @@ def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> Vol
     """Promote a node and record any loss. The old primary always gets an entry in `states`, so that it is notified."""
     cause = _describe_primary_failure(view, placement)
     recorded = placement
-    if not _has_final_sync(view, placement, node_id):
+    if not has_final_sync(view, placement, node_id):
         recorded = record_volume_loss(view, placement, cause, find_replica_states(view, placement)[node_id].taken_at)
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
     promoted = volume_moves.promote_replica(replace(recorded, states=states), node_id)
@@ -389,22 +392,15 @@ def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> Vol
     return replace(promoted, abort_reason=aborted.abort_reason)
 
 
-def _has_final_sync(view: StoreView, placement: VolumePlacement, node_id: str) -> bool:
-    """Return whether the node's replica has everything that the primary wrote before a clean shutdown."""
-    primary = view.get(Node, placement.primary)
-    if primary is None or primary.status.shutdown is None:
-        return False
-    final_sync = primary.status.shutdown.final_syncs.get(placement.spec.name)
-    return (
-        has_current_replica(placement, node_id) and find_replica_states(view, placement)[node_id].taken_at == final_sync
-    )
-
-
 def _describe_primary_failure(view: StoreView, placement: VolumePlacement) -> str:
     node = view.get(Node, placement.primary)
     if node is None:
         return "its node was removed"
-    return f"node {node_name(node)} {'no longer had the data' if is_node_ready(view, node.id) else 'was unreachable'}"
+    if is_node_ready(view, node.id):
+        return f"node {node_name(node)} no longer had the data"
+    if node.status.shutdown:
+        return f"node {node_name(node)} was shut down and did not return in time"
+    return f"node {node_name(node)} was unreachable"
 
 
 def _removal_step(view: StoreView, placement: VolumePlacement) -> Change | None:

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from common.model import Node, Service, Task, VolumePlacement, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_READY, MOVE_SENDING
-from manager.scheduling.scheduler.evacuation import is_evacuating, select_evacuation_target
+from manager.scheduling.scheduler.evacuation import is_evacuating, is_evacuating_volumes, select_evacuation_target
 from manager.scheduling.scheduler.replicas import (
     MOVE_RETRY_DELAY,
     can_be_primary,
@@ -144,7 +144,7 @@ def _has_missed_shutdown(view: StoreView, placement: VolumePlacement, blockers: 
     if not can_host_volumes(view.get(Node, placement.move_target)):
         return True
     is_complete = placement.closed and _is_group_handed_over([placement, *blockers])
-    return not is_complete and not is_evacuating(view.get(Node, placement.primary))
+    return not is_complete and not is_evacuating_volumes(view, placement.primary)
 
 
 def _finish_revert(placement: VolumePlacement) -> VolumePlacement:

@@ -46,6 +46,7 @@ from common.specs.volume_labels import (
     parse_placement_spec,
 )
 from common.specs.volume_placement import has_volume_affinity, is_global, is_placeable_volume, single_writer_mounts
+from manager.state.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
 from manager.state.lookup import node_name
 from manager.state.slot_volumes import slot_volume_names
 from manager.state.slots import should_task_run
@@ -397,13 +398,19 @@ def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
     if placement.spec.has_manual_failover:
         return _describe_manual_failover(view, placement)
 
+    seconds = placement.spec.failover_after // 10**9
     if has_replica(view, placement):
+        if all(has_missed_final_sync(view, placement, node_id) for node_id in placement.states):
+            seconds *= OUTAGE_TIMEOUT_FACTOR
+            return (
+                f", and will fail over to a replica after {seconds}s, because the node shut down without its last sync"
+            )
         replacement = "a replica"
     elif placement.spec.reprovision:
         replacement = "an empty volume"
     else:
         return ""
-    return f", and will fail over to {replacement} after {placement.spec.failover_after // 10**9}s"
+    return f", and will fail over to {replacement} after {seconds}s"
 
 
 def _describe_manual_failover(view: StoreView, placement: VolumePlacement) -> str:

@@ -129,9 +129,28 @@ def test_failover_reports_a_loss_only_if_the_replica_lacks_the_final_sync(sim: S
     taken_at = before.states[before.replicas[0]].taken_at + timedelta(seconds=lag)
     report_shutdown(sim, before.primary, can_wait=False, final_syncs={"data": taken_at})
     sim.set_node(before.primary, state="down")
-    sim.advance(70)
+    sim.advance(310 if lag else 70)
     assert volume.writers() == {*before.replicas}
     assert len(volume.placement.losses) == lag
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_failover_waits_longer_for_a_primary_that_shut_down_without_its_last_sync(
+    sim: Simulation, returns: bool
+) -> None:
+    volume = deploy_volume(sim, volume_service_spec(copies="1"))
+    before = volume.placement
+    report_shutdown(sim, before.primary, can_wait=False)
+    sim.set_node(before.primary, state="down")
+    sim.advance(290)
+    assert volume.placement.primary == before.primary
+    assert "after 300s, because the node shut down without its last sync" in sim.tasks("db")[-1].node_wait_reason
+
+    if returns:
+        boot(sim, before.primary)
+    sim.advance(20)
+    assert volume.writers() == ({before.primary} if returns else {*before.replicas})
+    assert len(volume.placement.losses) == (0 if returns else 1)
 
 
 def test_task_that_fits_nowhere_else_keeps_running(sim: Simulation) -> None:

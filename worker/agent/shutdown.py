@@ -51,20 +51,23 @@ class HostShutdown:
             return
         sync_deadline = asyncio.get_running_loop().time() + SYNC_DEADLINE
         backups.cancel()
-        try:
-            await self.reporter.wait_for_evacuation()
+        async with asyncio.TaskGroup() as group:
+            try:
+                await self.reporter.wait_for_evacuation()
+                reports = group.create_task(self.reporter.repeat_unconfirmed_report(), name="shutdown reports")
 
-            self.containers.block_starts()
-            self.replicator.stop_periodic_syncs()
-            await self._drain_tasks()
-            engine.cancel()
+                self.containers.block_starts()
+                self.replicator.stop_periodic_syncs()
+                await self._drain_tasks()
+                engine.cancel()
 
-            if names := self.replicator.replicated_volume_names():
-                writers = {writer.id: writer for name in names for writer in self.quiescer.find_writers(name)}
-                await self.containers.stop_for_shutdown([*writers.values()])
-                await self._sync_volumes(names, sync_deadline)
-        finally:
-            await self.containers.stop_for_shutdown(self.containers.list())
+                if names := self.replicator.replicated_volume_names():
+                    writers = {writer.id: writer for name in names for writer in self.quiescer.find_writers(name)}
+                    await self.containers.stop_for_shutdown([*writers.values()])
+                    await self._sync_volumes(names, sync_deadline)
+            finally:
+                await self.containers.stop_for_shutdown(self.containers.list())
+            reports.cancel()
         await self.reporter.report_saved_data()
 
     async def _drain_tasks(self) -> None:

@@ -55,6 +55,13 @@ class ShutdownReporter:
             log.warning("timed out waiting for tasks and volumes to move, stopping them here", pending=self._pending)
         await self._send(wire.ShutdownReport())
 
+    async def repeat_unconfirmed_report(self) -> None:
+        """Run next to the later steps, so that a manager that returns meanwhile knows that this node shut down cleanly."""
+        while not await wait_event(_RESEND_INTERVAL, self._responded):
+            if connection := self._current.connection:
+                with suppress(ShoalError, OSError):
+                    await connection.send(wire.ShutdownReport(id=self._request_id, final_syncs=self._final_syncs))
+
     async def report_final_syncs(self, final_syncs: dict[str, datetime]) -> None:
         self._final_syncs = final_syncs
         await self._send(wire.ShutdownReport(final_syncs=final_syncs))

@@ -2,6 +2,9 @@
 
 The restart and volume loops move them as in a drain. The node is expected to return, so anything that would need a full copy, change
 its address or fit nowhere else stays.
+
+If the managers lose their quorum with the node, its volumes stay too, because their new primary would be fenced. Its other tasks still
+leave, and the shutdown waits until their replacements are up: afterward, no manager could start them or route traffic to them.
 """
 
 from __future__ import annotations
@@ -17,9 +20,17 @@ from manager.scheduling.scheduler.replicas import can_host_volumes, failover_can
 from manager.scheduling.scheduler.usage import compute_node_load, task_reservation
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.colocation import colocated_volumes, has_socket_link
+from manager.state.dependencies import list_running_dependencies
 from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.slot_pins import has_pinned_ports, inherited_volumes, is_pinnable
-from manager.state.slots import is_job, is_task_stopped, service_mode_name, should_task_run
+from manager.state.slots import (
+    awaits_dependencies,
+    is_job,
+    is_task_stopped,
+    restart_policy,
+    service_mode_name,
+    should_task_run,
+)
 from manager.state.update_order import starts_replacement_first
 from manager.state.volume_restores import active_restores
 from manager.state.volumes import data_volume_names, is_primary_available, pinned_volume_names, task_mounts_volume
@@ -36,10 +47,13 @@ def is_evacuating(node: Node | None) -> bool:
     return node.status.shutdown.evacuating and node.status.state == "ready"
 
 
-def keeps_quorum_without(view: StoreView, node_id: str) -> bool:
-    managers = view.find(Node, "role", "manager")
-    remaining = [node for node in managers if node.id != node_id and node.status.is_in_service]
-    return 2 * len(remaining) > len(managers)
+def _loses_quorum(view: StoreView, node_id: str) -> bool:
+    node = view.get(Node, node_id)
+    return node is not None and node.status.shutdown is not None and node.status.shutdown.loses_quorum
+
+
+def is_evacuating_volumes(view: StoreView, node_id: str) -> bool:
+    return is_evacuating(view.get(Node, node_id)) and not _loses_quorum(view, node_id)
 
 
 def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
@@ -48,7 +62,23 @@ def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
         return False
     if service_mode_name(service) != "replicated" or service.spec.one_by_one or _needs_own_node(view, service, task):
         return False
+    if _resumes_with_dependency(view, service, task):
+        return False
     return any(_can_run_tasks(view, node, [(service, task)]) for node in view.all(Node))
+
+
+def _resumes_with_dependency(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a task without a restart policy stays, because a dependency with data goes down with the managers.
+
+    Elsewhere, it would be lost for good if it exited meanwhile. Here, it resumes after the boot.
+    """
+    if restart_policy(service).condition != "none" or not _loses_quorum(view, task.node_id):
+        return False
+    for _, dependency in list_running_dependencies(view, service):
+        for other in filter(should_task_run, view.find(Task, "service", dependency.id)):
+            if other.node_id == task.node_id and _needs_own_node(view, dependency, other):
+                return True
+    return False
 
 
 def _needs_own_node(view: StoreView, service: Service, task: Task) -> bool:
@@ -92,7 +122,7 @@ def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) 
     if not all(_can_follow_volumes(view, service, task) for service, task in users):
         return ""
 
-    first, *others = ([*_find_receivers(view, placement)] for placement in group)
+    first, *others = (_find_receivers(view, placement) for placement in group)
     for node in first:
         if all(node in nodes for nodes in others) and _can_run_tasks(view, node, users):
             return node.id
@@ -100,7 +130,7 @@ def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) 
 
 
 def _can_leave(view: StoreView, placement: VolumePlacement) -> bool:
-    if not is_evacuating(view.get(Node, placement.primary)) or not is_primary_available(view, placement):
+    if not is_evacuating_volumes(view, placement.primary) or not is_primary_available(view, placement):
         return False
     if placement.revert_to or (placement.move_target and not placement.moves_for_shutdown):
         return False
@@ -121,13 +151,20 @@ def _can_follow_volumes(view: StoreView, service: Service, task: Task) -> bool:
     return find_unhealthy_sibling_task(view, service, task.slot) is None
 
 
-def _find_receivers(view: StoreView, placement: VolumePlacement) -> Iterator[Node]:
-    """Yield the replica nodes that can become the primary. A volume could not fail over from the only manager."""
+def _find_receivers(view: StoreView, placement: VolumePlacement) -> list[Node]:
+    """Return the replica nodes that can become the primary, best first.
+
+    The only manager comes last, because no volume can fail over from it. It is left out with manual failover, which keeps a volume
+    on a worker independent of the manager.
+    """
     failed = recently_failed_targets(view, placement)
-    for node in failover_candidates(view, placement, {}):
-        is_usable = node.id in placement.replicas and node.id not in failed and can_host_volumes(node)
-        if is_usable and node != find_sole_manager(view):
-            yield node
+    replicas = (node for node in failover_candidates(view, placement, {}) if node.id in placement.replicas)
+    usable = [node for node in replicas if node.id not in failed and can_host_volumes(node)]
+
+    manager = find_sole_manager(view)
+    if placement.spec.has_manual_failover:
+        return [node for node in usable if node != manager]
+    return sorted(usable, key=lambda node: node == manager)
 
 
 def list_pending_evacuations(view: StoreView, node_id: str) -> list[str]:
@@ -161,11 +198,23 @@ def _is_task_leaving(view: StoreView, task: Task) -> bool:
     slot_tasks = view.find(Task, "slot", slot_key(task))
     successors = [other for other in slot_tasks if should_task_run(other) and other.node_id != task.node_id]
 
-    if is_task_stopped(view, task):  # this node may be the only source of the image
-        return any(map(_is_preparing, successors))
+    if is_task_stopped(view, task):
+        if _loses_quorum(view, task.node_id):
+            return any(_is_starting(view, service, other) for other in successors)
+        return any(map(_is_preparing, successors))  # this node may be the only source of the image
     if not should_task_run(task) or any(other.replaces == task.id for other in successors):
         return True
     return must_evacuate_task(view, service, task)
+
+
+def _is_starting(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the task is expected to be up soon."""
+    if task.status.state.order >= TaskState.RUNNING.order or task.status.err or task.consecutive_restarts:
+        return False
+    if awaits_dependencies(service) and task.spec_version == service.spec_version:
+        return False
+    node = view.get(Node, task.node_id)
+    return node is None or node.status.is_in_service
 
 
 def _is_preparing(task: Task) -> bool:

@@ -106,6 +106,7 @@ class _Generator:
         self._omitted = [] if is_virtual else [*VIRTUAL_ACTIONS]
         if self._has_local_data:
             self._omitted += MOVING_ACTIONS
+        self._is_virtual = is_virtual
         self._builds = is_virtual and seed % 7 == 3
         self._has_proxy = is_virtual and seed % 6 == 5
         self._imports = is_virtual and seed % 11 in (1, 6)
@@ -168,7 +169,7 @@ class _Generator:
             "scale": [f"scale {self._choose(1, 2, 3)}"],
             "crash": [f"crash {self._role()}"],
             "reboot": [f"reboot {node} {self._choose(1, 1, 25, 80)}"],
-            "shutdown": [f"shutdown {node} {self._choose(1, 25, 80)}"],
+            "shutdown": [f"{self._shutdown_step(node)} {node} {self._choose(1, 25, 80)}"],
             "partition": [f"partition {node} {self._choose(5, 25, 80)}"],
             "change-release": [f"change-release {node}"],
             "replace-node": [f"replace-node {self._choose(1, 2)}"],
@@ -236,6 +237,9 @@ class _Generator:
 
     def _maybe_interrupt(self, step: str) -> str:
         return self._choose(step, step, self._interrupt(step))
+
+    def _shutdown_step(self, node: object) -> str:
+        return "shutdown-manager" if self._is_virtual and node == 0 else "shutdown"
 
     def _role(self) -> str:
         return self._choose("web", "web", "worker", "db", "migrate")

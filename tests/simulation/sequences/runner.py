@@ -62,7 +62,7 @@ class SequenceRunner:
         if outages and name not in ("crash", "reboot", "partition"):
             for user in serving:
                 if user.checks.must_serve:
-                    _check_outage(outages[user.file.stack], is_shutdown=name == "shutdown")
+                    _check_outage(outages[user.file.stack], is_shutdown=name.startswith("shutdown"))
 
     def do_switch(self) -> None:
         self._users.reverse()
@@ -101,6 +101,10 @@ class SequenceRunner:
             user.checks.allow_replication_lag()
 
     # The remaining steps exist only in virtual time.
+
+    def do_shutdown_manager(self, number: str, seconds: str) -> None:
+        """Reboot a node cleanly, as if it were the only manager."""
+        self._target.world.shut_down_only_manager(self._record_kills(number), float(seconds))
 
     def do_partition(self, number: str, seconds: str) -> None:
         self._allow_failover(float(seconds))

@@ -60,6 +60,7 @@ SEQUENCES = {
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "start while a dependency restarts": "up; stop migrate; crash db; start migrate",
+    "reboots of the only manager": "up; shutdown-manager 0 30; shutdown-manager 1 30; shutdown-manager 2 30",
     "shutdown during a drain's handover": "up; drain 2; wait 0.5; shutdown 1 1",
     "rotations through a reference": "rotate-reference apply 1; rotate-reference up 2; rotate-reference down 3",
     "variable after direct changes": "up; scale 3; service-update web env; variable apply 1; rollback; rollback-to 0",
@@ -297,6 +298,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "no-downtime",
         "rollback after a restart",
         (updater, "starts_replacement_first", lambda *_, **__: False),
+    ),
+    "manager does not wait for its tasks to move": (
+        "no-downtime",
+        "reboots of the only manager",
+        ("manager.scheduling.scheduler.evacuation._is_task_leaving", lambda *_: False),
     ),
     "slow task is killed": (
         "good-up-succeeds",

@@ -360,10 +360,14 @@ class World(Simulation):
                 self.commit(*finish_restore(self.view, restore))
                 self.settle()
 
-    def kill(self, *tasks: Task) -> None:
+    def kill(self, *tasks: Task, reason: Reason = Reason.NONZERO_EXIT) -> None:
         changes = []
         for task in tasks:
             status = TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (137)")
+            if reason == Reason.NODE_SHUT_DOWN and task.job_iteration is None:
+                status = TaskStatus(state=TaskState.SHUTDOWN)
+            if reason != Reason.NONZERO_EXIT and task.node_id not in self.older_nodes:
+                status = status.with_reason(reason)
             if task.desired_state.order > TaskState.COMPLETE.order:
                 status = TaskStatus(state=TaskState.SHUTDOWN)
             changes.append(PutObject(Transition(status).apply(task, self.now)))
@@ -394,7 +398,7 @@ class World(Simulation):
 
     def reboot(self, node: str, seconds: float) -> None:
         self.disconnect(node, seconds)
-        self.kill(*self._started_tasks(node))
+        self.kill(*self._started_tasks(node), reason=Reason.NODE_FAILED)
         self._reconnect(node)
 
     def partition(self, node: str, seconds: float) -> None:
@@ -405,12 +409,47 @@ class World(Simulation):
 
     def shut_down(self, node: str, seconds: float) -> None:
         """Stand in for worker/agent/shutdown.py."""
-        self._set_shutdown(node, NodeShutdown(evacuating=True))
-        self.run(EVACUATION_TIME, lambda: not list_pending_evacuations(self.view, node))
-        self._set_shutdown(node, NodeShutdown())
-        self._sync_volumes()
+        self._hand_over(node, loses_quorum=False)
         self.disconnect(node, seconds)
-        self.kill(*self._started_tasks(node))
+        self._boot(node)
+
+    def shut_down_only_manager(self, node: str, seconds: float) -> None:
+        """Shut a node down together with the control loops. Whatever has not started elsewhere by then stays down."""
+        primaries = {each.id: each.primary for each in self.view.all(VolumePlacement) if not each.move_target}
+        self._hand_over(node, loses_quorum=True)
+        if self.view.get(Node, node).spec.availability == "active":
+            moved = [
+                each.spec.name
+                for each in self.view.all(VolumePlacement)
+                if each.primary != node == primaries.get(each.id)
+            ]
+            require(not moved, "volumes-stay-without-quorum", moved)
+
+        self.powered_off.add(node)
+        self._follow_node(node)
+        for stack, outage in self._outages.items():
+            if not self.find_serving(stack):
+                outage.current += seconds
+                outage.longest = max(outage.longest, outage.current)
+        self.now += timedelta(seconds=seconds)
+        self.change_leader()
+        self._boot(node)
+
+    def _hand_over(self, node: str, *, loses_quorum: bool) -> None:
+        self._set_shutdown(node, NodeShutdown(evacuating=True, loses_quorum=loses_quorum))
+        self.run(EVACUATION_TIME, lambda: not list_pending_evacuations(self.view, node))
+        self._set_shutdown(node, NodeShutdown(loses_quorum=loses_quorum))
+        self._sync_volumes()
+
+        final_syncs = {}
+        for placement in self.view.find(VolumePlacement, "primary", node):
+            replicas = [state.taken_at for id, state in placement.states.items() if id != node]
+            if replicas:
+                final_syncs[placement.spec.name] = max(replicas)
+        self._set_shutdown(node, NodeShutdown(loses_quorum=loses_quorum, final_syncs=final_syncs))
+
+    def _boot(self, node: str) -> None:
+        self.kill(*self._started_tasks(node), reason=Reason.NODE_SHUT_DOWN)
         self._set_shutdown(node, None)
         self._reconnect(node)
 
