@@ -50,6 +50,7 @@ class ServerEvents:
 
     def reboot(self, host: Host) -> None:
         host.shut_down()
+        self._checker.check_handover(host)
         self._site.boot(host)
 
     def slow_reboot(self, host: Host) -> None:

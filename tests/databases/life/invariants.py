@@ -23,6 +23,7 @@ _RESTORED_VOLUME = "restored"
 
 class Invariant(StrEnum):
     NO_PLANNED_LOSS = "planned events lose no write"
+    HANDOVER = "a shutdown hands its work over"
     LOSS_REPORTED = "any other loss is reported"
     DATA_KEPT = "surviving data is kept"
     BACKUP_RESTORES = "the newest backup restores"
@@ -84,6 +85,18 @@ class InvariantChecker:
 
         with self._checking(Invariant.STATUS_TRUE):
             retry(require_problem)
+
+    def check_handover(self, host: Host) -> None:
+        """Check that no failover is needed for a server that has just shut down. The only manager hands over just the web server."""
+        site = self._site
+        with self._checking(Invariant.HANDOVER):
+            if site.has_quorum:
+                require(not disks.volume_directory(host).exists(), f"the volume has stayed on {host.name}")
+                return
+            [worker] = site.running
+            containers = service_containers(worker, f"{STACK}_web")
+            require(len(containers) == WEB_REPLICAS, f"{worker.name} runs only {len(containers)} web servers")
+            self._require_page(worker)
 
     def check_service_resumes(self) -> None:
         with self._checking(Invariant.REDUNDANCY):

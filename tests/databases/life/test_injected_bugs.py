@@ -27,11 +27,18 @@ BUGS = {
     Invariant.NO_PLANNED_LOSS: InjectedBug(
         {
             "manager/scheduling/scheduler/evacuation.py": "select_evacuation_target = lambda *_: ''",
+            "manager/loops/volume_failover.py": "OUTAGE_TIMEOUT_FACTOR = 1",
             "worker/storage/replication/replicator.py": "VolumeReplicator.sync_stopped_volume = lambda *_: asyncio.sleep(0)",
         },
         3,
         "slow_reboot",
         "are missing",
+    ),
+    Invariant.HANDOVER: InjectedBug(
+        {"manager/scheduling/scheduler/evacuation.py": "must_evacuate_task = lambda *_: False"},
+        2,
+        "reboot leader",
+        "runs only",
     ),
     Invariant.LOSS_REPORTED: InjectedBug(
         {"worker/storage/replication/roles.py": "_find_divergence = lambda *_: None"},
