@@ -133,6 +133,7 @@ from worker.storage.recovery.saving import ClusterBackupWriter
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.synced_mounts import SyncedMounts
 
 log = structlog.get_logger()
 
@@ -260,6 +261,7 @@ class WorkerDaemon:
 
     def _create_session(self) -> ManagerSession:
         hooks = LifecycleHooks(self._events, self._containers, self._execs)
+        self._synced_mounts = SyncedMounts(self._volumes, self._settings.root / "synced")
         self._host = EngineTaskHost(
             self._settings,
             self._events,
@@ -271,6 +273,7 @@ class WorkerDaemon:
             hooks,
             self._lease,
             self._task_volumes,
+            self._synced_mounts,
         )
         return ManagerSession(
             self._settings,
@@ -462,7 +465,7 @@ class WorkerDaemon:
             *unsupported.routes(),
             *registries.routes(distribution, manager, image_access),
             *registry_admin.routes(self._registry.metadata),
-            *archive.routes(events, runtime, self._images, self._volumes, containers),
+            *archive.routes(events, runtime, self._images, self._volumes, containers, self._synced_mounts),
             *build.routes(events, self._images, containers, builder, image_access),
             *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session)),
             *execs.routes(settings, containers, self._execs),

@@ -39,13 +39,16 @@ class FileChangeLog:
         self.last_sequence += 1
         self._sequence_by_file |= {(rule, path): self.last_sequence for path in paths}
 
-    def drop_changes_built_into_image(self, until: int) -> None:
-        """Drop changes up to `until`, since the new image contains them. Files with `initial_sync` are reset to 0 instead."""
+    def drop_changes_built_into_image(self, until: int, *, resync: bool = False) -> None:
+        """Drop changes up to `until`, since the new image contains them. Files with `initial_sync` are reset to 0 instead.
+
+        With `resync`, all files are, because the deploy restores those in volumes.
+        """
         sequences = {}
         for (rule, path), sequence in self._sequence_by_file.items():
             if sequence > until or not self._rules[rule].in_build_context:
                 sequences[rule, path] = sequence
-            elif self._rules[rule].trigger.initial_sync:
+            elif resync or self._rules[rule].trigger.initial_sync:
                 sequences[rule, path] = 0
         self._sequence_by_file = sequences
 

@@ -22,6 +22,7 @@ from cli.develop.tree import MAX_WATCHED_FILES, TooManyWatchedFiles, WatchedFile
 from cli.develop.watcher import DirectoryWatcher
 from cli.escape import escape_controls_keep_newlines
 from cli.service.health import fetch_service_health
+from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.show.tasks import IdToNameResolver
 from cli.stack.images import build_project_images
@@ -30,6 +31,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import find_image_building_services
+from cli.stack.target import confirm_remote_target
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
 
@@ -42,7 +44,7 @@ class FileWatchSession:
     """Watches a project's files and syncs or rebuilds its services.
 
     Create it before building images, so that changes made during the build are detected. Raises CliError if the watch rules are
-    invalid.
+    invalid. With `is_remote`, syncs are recorded on the cluster, and the next deploy undoes them.
     """
 
     def __init__(
@@ -53,8 +55,10 @@ class FileWatchSession:
         builds: bool = True,
         quiet: bool = False,
         prune: bool = False,
+        is_remote: bool = False,
     ) -> None:
         self._client, self._project, self._hide_progress = client, project, quiet
+        self._is_remote = is_remote
         self._rules = load_watch_rules(project, builds=builds)
         self._watcher = DirectoryWatcher(_print_status)
         self._trees = [WatchedFileTree(rule.root, rule.files, self._watcher.watch) for rule in self._rules]
@@ -162,7 +166,7 @@ class FileWatchSession:
             return
         self.record_build(built)
         for name in names:
-            self._change_logs[name].drop_changes_built_into_image(until[name])
+            self._change_logs[name].drop_changes_built_into_image(until[name], resync=self._is_remote)
         self._deploy_monitor = DeploymentMonitor(client, plan)
 
     def _poll_tasks(self) -> None:
@@ -195,7 +199,9 @@ class FileWatchSession:
             )
             service, slot, node = target.location
             name = f"{service}.{self._names.node_name(node) if slot == node else slot}"
-            return ContainerFileSyncer(self._client, target, name, synced, started, _print_status)
+            return ContainerFileSyncer(
+                self._client, target, name, synced, started, _print_status, is_remote=self._is_remote
+            )
         syncer.target = target
         return syncer
 
@@ -233,6 +239,16 @@ class FileWatchSession:
             changes = self._change_logs[syncer.target.location.service]
             if syncer.synced_sequence < changes.last_sequence and syncer.can_sync:
                 syncer.start_sync(changes.pending_since(syncer.synced_sequence, syncer.start_sequence))
+
+
+def create_watch_session(
+    session: CliSession, project: ComposeProject, *, builds: bool = True, quiet: bool = False, prune: bool = False
+) -> FileWatchSession:
+    """Confirm a remote target, and start to watch the files. Raises CliError and SilentExit."""
+    action = f"syncs your edits to stack {project.name}"
+    confirm_remote_target(session, action, project.compose, yes=project.is_confirmed)
+    is_remote = DeployTargetNode(session.client).is_remote_for(project.compose)
+    return FileWatchSession(session.client, project, builds=builds, quiet=quiet, prune=prune, is_remote=is_remote)
 
 
 def _print_status(text: str) -> None:

@@ -15,15 +15,19 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.execs import wait_exec_exit_code
-from cli.api.urls import object_path
+from cli.api.urls import CLUSTER_PATH, object_path
 from cli.copy.pack import tar_member
 from cli.develop.changes import NEVER_SYNCED, PendingFileSync
 from cli.develop.targets import FileSyncTarget
+from cli.names.older_managers import is_older_manager_error
 from cli.terminal.frames import StdioFrameDecoder
 from common.aio.backoff import Backoff
 
 _STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
 _SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concurrently
+_UNRECORDED_WARNING = (
+    "the cluster runs an older release, so only `shoal up --force-recreate` restores synced files, and not in volumes"
+)
 ExecHook = dict[str, Any]
 
 
@@ -42,12 +46,16 @@ class ContainerFileSyncer:
         synced: int,
         started: int,
         report: Callable[[str], None],
+        *,
+        is_remote: bool,
     ) -> None:
         self.target, self.synced_sequence, self.start_sequence = target, synced, started
         self.error = ""
         self._restart_pending = False  # the process has exited and must rerun with the changes
         self._first_synced_at = -math.inf  # when the container first received its files
         self._client, self._id, self._name, self._report = client, target.container, name, report
+        self._is_remote = is_remote
+        self._has_warned = False
         self._thread: Thread | None = None
         self._backoff, self._retry_at = Backoff(1.0, 10.0), 0.0
 
@@ -110,19 +118,33 @@ class ContainerFileSyncer:
 
     def _sync_files(self, files: Mapping[str, str], roots: Collection[str]) -> None:
         uploads, removals = _split_uploads_and_removals(files, roots)
+        version = self._record_sync() if self._is_remote and files else None
         path = object_path("containers", self._id, "archive")
         try:
             if removals:
-                self._client.post(f"{path}/remove", {"Paths": removals})
+                self._client.post(f"{path}/remove", {"Paths": removals}, syncedVersion=version)
         except ApiError as error:
             if error.status >= 500:
                 raise
             self._report(f"{self._name}: failed to remove deleted files from the container: {error.reason}")
         if uploads:
-            query = {"path": "/", "copyUIDGID": True, "keepLinks": True}
+            query = {"path": "/", "copyUIDGID": True, "keepLinks": True, "syncedVersion": version}
             self._client.stream(
                 "PUT", path, query=query, body=_pack_files(uploads), content_type="application/x-tar"
             ).close()
+
+    def _record_sync(self) -> int | None:
+        """Have the managers record the sync, so that the next deploy undoes it. Return the task's service version."""
+        path = CLUSTER_PATH + object_path("services", self.target.service, "synced")
+        try:
+            return int(self._client.post(path, task=self.target.task)["Version"])
+        except ApiError as error:
+            if not is_older_manager_error(error):
+                raise
+        if not self._has_warned:
+            self._report(f"{self._name}: WARNING: {_UNRECORDED_WARNING}")
+        self._has_warned = True
+        return None
 
     def _fetch_container_state(self) -> str:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])

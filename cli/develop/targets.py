@@ -26,12 +26,13 @@ class TaskLocation(NamedTuple):
 
 
 class FileSyncTarget(NamedTuple):
-    """Identifies a container to sync. `service` is the service ID and `state` the task's state."""
+    """Identifies a container to sync. `service` is the service ID, and `state` and `task` are the task's state and ID."""
 
     location: TaskLocation
     service: str
     container: str
     state: str
+    task: str = ""
 
     @property
     def has_exited(self) -> bool:
@@ -57,5 +58,9 @@ def find_file_sync_targets(stack: str, tasks: Iterable[Task], keys: Iterable[str
                 service_name, _, slot = name.partition(".")
                 service = keys_by_name.get(service_name) or service_name.removeprefix(f"{stack}_")
                 yield FileSyncTarget(
-                    TaskLocation(service, slot, task["NodeID"]), task["ServiceID"], container["ContainerID"], state
+                    TaskLocation(service, slot, task["NodeID"]),
+                    task["ServiceID"],
+                    container["ContainerID"],
+                    state,
+                    task["ID"],
                 )

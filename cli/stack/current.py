@@ -17,6 +17,7 @@ from cli.compose.find import (
 )
 from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 from cli.stack.options import project_options_from
 from cli.stack.variables import load_stack_project
 from common.compose.names import STACK_LABEL
@@ -24,6 +25,10 @@ from common.compose.names import STACK_LABEL
 
 def current_project_name(session: CliSession) -> str:
     return project_name(project_options_from(session, {}))
+
+
+def announce_remote_project(session: CliSession) -> None:
+    announce_remote_target(session, "Stack", current_project_name(session))
 
 
 def require_current_project(session: CliSession, missing: str) -> str:

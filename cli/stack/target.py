@@ -16,7 +16,8 @@ from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_erro
 from cli.compose.find import ComposeProject, ProjectFiles, ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
-from cli.show.prompt import is_interactive
+from cli.show.prompt import confirm, is_interactive
+from cli.stack.announce import announce_target, describe_context
 from cli.stack.differences import CheckoutDifference, confirm_differences
 from cli.stack.first_deploy_variables import find_defaulted_variables
 from cli.stack.guard.check import find_setting_differences
@@ -26,6 +27,7 @@ from cli.stack.request import deploying_user
 from cli.stack.server_env import ServerEnvFiles
 from cli.stack.split_variables import find_split_variables
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
+from common.composefile.load import MergedComposeFiles
 from common.fs.local_git import describe_unreadable_repository
 
 
@@ -57,10 +59,14 @@ def _warn_about_unreadable_repository(project: ComposeProject) -> None:
         echo(f"WARNING: Git cannot read this checkout, so {effects}: {escape_control_chars(cause)}", err=True)
 
 
-def announce_target(session: CliSession, stack: str, files: ProjectFiles | None) -> None:
-    """Print the context, the stack and the files. The line goes to stderr, because scripts parse stdout."""
-    source = f"from {files}" if files else "selected by name"
-    echo(f"Stack {stack} on context {session.context_name} ({session.endpoint.url}), {source}", err=True)
+def confirm_remote_target(session: CliSession, action: str, compose: MergedComposeFiles | None, *, yes: bool) -> None:
+    """Prompt on a terminal before `action` on a remote node that is not for development. Raises SilentExit if the user declines."""
+    if yes or session.connection_options.context or not is_interactive():
+        return
+    node = DeployTargetNode(session.client)
+    is_remote = node.is_remote_for(compose) if compose else session.client.is_remote
+    if is_remote and not node.is_development:
+        confirm(False, escape_control_chars(f"This {action} on {describe_context(session)}."), "Nothing was changed.")
 
 
 def confirm_project_origin(node: DeployTargetNode, project: ComposeProject) -> None:

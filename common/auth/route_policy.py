@@ -194,6 +194,7 @@ POST   /shoal/v1/cluster/services/start              deploy              manager
 POST   /shoal/v1/cluster/services/stop               deploy              managers
 POST   /shoal/v1/cluster/services/{id}/approve       deploy              managers
 POST   /shoal/v1/cluster/services/{id}/maintenance   deploy              managers
+POST   /shoal/v1/cluster/services/{id}/synced        deploy              managers
 POST   /shoal/v1/cluster/services/{id}/run           deploy              managers
 POST   /shoal/v1/cluster/services/{id}/start         deploy              managers
 POST   /shoal/v1/cluster/services/{id}/stop          deploy              managers

@@ -580,6 +580,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
+    - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/synced_files.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """
@@ -614,5 +615,6 @@ class Service(Object, frozen=True, kw_only=True):
     import_node: str = ""
     image_copies: dict[str, str] = {}
     unpublished: bool = False
+    synced_versions: list[int] = []
     updated_by: str = ""
     pending_delete: bool = False

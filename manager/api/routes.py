@@ -39,6 +39,7 @@ from manager.api.stacks import StacksApi
 from manager.api.start_stop import ServiceStartStopApi
 from manager.api.status import StatusApi
 from manager.api.swarm import SwarmApi
+from manager.api.synced_files import SyncedFilesApi
 from manager.api.tasks import TasksApi
 from manager.api.tokens import UserTokensApi
 from manager.api.usage import UsageHistoryApi
@@ -63,6 +64,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         CanaryApprovalApi,
         ServiceStartStopApi,
         MaintenanceApi,
+        SyncedFilesApi,
         JobRunsApi,
         ServicePlanApi,
         TasksApi,

@@ -72,6 +72,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "image_copies",
         "import_node",
         "unpublished",
+        "synced_versions",
         "restored_ports",
         "listening_ports",
         "update_gap",

@@ -106,7 +106,8 @@ def plan_service(
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
-    spec = _inherit_restart_markers(spec, existing, is_forced=is_retagged or desired.recreate)
+    is_synced = existing.spec_version.index in existing.synced_versions
+    spec = _inherit_restart_markers(spec, existing, is_forced=is_retagged or is_synced or desired.recreate)
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
@@ -122,6 +123,8 @@ def plan_service(
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
         step = _explain_retagged_image(step, _image_name(updated))
+    if is_synced:
+        step = _explain_synced_files(step)
     if desired.renew_volumes and step.restarts:
         labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
         updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
@@ -341,6 +344,16 @@ def _explain_retagged_image(step: DeployPlanStep, image: str) -> DeployPlanStep:
         step,
         display_fields=[change, *(field for field in step.display_fields or () if field.name not in replaced)],
         restart_causes=["image", *(cause for cause in step.restart_causes if cause not in replaced)],
+    )
+
+
+def _explain_synced_files(step: DeployPlanStep) -> DeployPlanStep:
+    """Show the files as the cause, in place of the counter that forces the update."""
+    change = FieldChange(name="files", old="synced by watch", new="restored")
+    return replace(
+        step,
+        display_fields=[change, *(field for field in step.display_fields or () if field.name != "ForceUpdate")],
+        restart_causes=["files", *(cause for cause in step.restart_causes if cause != "ForceUpdate")],
     )
 
 

@@ -19,10 +19,10 @@ def write_project_file(directory: Path, name: str, text: str) -> None:
 
 
 @contextmanager
-def running_watch(url: str, directory: Path, *args: str) -> Iterator[Callable[[], str]]:
+def running_watch(url: str, directory: Path, *args: str, is_killed: bool = False) -> Iterator[Callable[[], str]]:
     """Run the command, wait until it is watching files, and yield a function that returns its output so far.
 
-    On exit, send SIGINT and assert that it stops cleanly.
+    On exit, send SIGINT and assert that it stops cleanly, or send SIGKILL if `is_killed`.
     """
     with TemporaryFile("w+") as output:
 
@@ -40,6 +40,8 @@ def running_watch(url: str, directory: Path, *args: str) -> Iterator[Callable[[]
             )
             assert process.poll() is None, read_output()
             yield read_output
+            if is_killed:
+                return
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 130, read_output()
             assert "Traceback" not in read_output()

@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.harness.file_watch import running_watch
 from tests.harness.lab import call_host_api, lab
 from tests.harness.wait import until
 from tests.projects.project import Project, Target
@@ -284,3 +285,56 @@ def test_a_program_that_drops_root_can_use_private_files_from_macos(project: Pro
     deploy(replace(project, client_source=Path(f"{project.directory}/macos{os.pathsep}{project.client_source}")))
     script = "su db -c 'echo new >>/app/settings; cat /key /app/settings; stat -c %a /key /app/settings'"
     assert project.exec("web", script).split() == ["key", "old", "new", "600", "600"]
+
+
+def test_up_restores_what_a_killed_watch_synced(project: Project):
+    project.write(
+        {
+            "compose.yaml": f"""
+                name: {project.name}
+                services:
+                  web:
+                    <<: {{{IDLE}}}
+                    deploy: {{update_config: {{monitor: 100ms}}}}
+                    volumes: ["./app:/app", "data:/data"]
+                    develop:
+                      watch:
+                        - {{action: sync, path: ./src, target: /own}}
+                        - {{action: sync, path: ./src, target: /app}}
+                        - {{action: sync, path: ./src, target: /data}}
+                volumes: {{data: {{}}}}
+            """,
+            "app/page": "released",
+            "app/next": "released",
+            "src/old": "local",
+        }
+    )
+    deploy(project)
+    project.exec("web", "echo stored >/data/page; echo old >/data/old")
+
+    def read_files() -> list[str]:
+        return sorted(project.exec("web", "mkdir -p /own; grep -r . /own /app /data").split())
+
+    with running_watch(project.target.hosts[0].url, project.directory, "watch", "--no-up", is_killed=True):
+        (project.directory / "src/old").unlink()
+        project.write({"src/page": "draft", "src/next": "draft", "src/new/notes": "draft"})
+        until(lambda: sum(line.endswith(":draft") for line in read_files()) == 9, "the edits are synced", every=0.5)
+    project.exec("web", "echo upload >/data/new/upload; echo rewritten >/data/next; echo upload >/app/upload")
+
+    other = replace(project, directory=project.home / "other")
+    shutil.copytree(project.directory, other.directory)
+    other.write({"app/next": "second"})
+    plan = project.try_shoal("plan")
+    assert (plan.returncode, "synced by watch → restored" in plan.stdout) == (2, True), plan.stdout + plan.stderr
+
+    other.shoal("up", "--wait", "--yes")
+    assert read_files() == [
+        "/app/next:second",
+        "/app/page:released",
+        "/app/upload:upload",
+        "/data/new/upload:upload",
+        "/data/next:rewritten",
+        "/data/old:old",
+        "/data/page:stored",
+    ]
+    assert other.try_shoal("plan").returncode == 0

@@ -53,6 +53,7 @@ from worker.runtime.layout import OciBundleLayout
 from worker.runtime.process import has_busy_thread
 from worker.storage.fencing.lease import VolumeLease
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.synced_mounts import SyncedMounts
 
 # events that change the observed state, besides health_status
 STATE_CHANGE_EVENTS = (
@@ -77,13 +78,15 @@ class EngineTaskHost:
     hooks: LifecycleHooks
     lease: VolumeLease
     task_volumes: TaskVolumes
+    synced_mounts: SyncedMounts
 
     def __post_init__(self) -> None:
         self._manual_stops = ManualStopHandler(self.hooks)
         self._slot_volumes = SlotAnonymousVolumes(self.containers, self.volumes)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
-        self._project_mounts = ProjectMountPreparer(self.images, self.volumes)
+        self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
         self._container_ids: dict[str, str] = {}
+        self._created_versions: dict[str, int] = {}  # the spec version of each task that has not started
         self._forwarded_listeners: dict[str, set[TcpSocket]] = {}
         self._observed_at_ns = 0
         self._is_host_stopping = False
@@ -133,6 +136,7 @@ class EngineTaskHost:
             self._files.remove(task.id)
             raise
         self._container_ids[task.id] = container.id
+        self._created_versions[task.id] = task.spec_version.index
         self.task_volumes.request_report()
         if waits_for_running_task(task, assignments):
             await check_container_can_start(self.images, container.record)
@@ -144,6 +148,7 @@ class EngineTaskHost:
         await wait_for_claim(container)
         await self.task_volumes.wait_for_predecessor(container)
         await self.lease.admit_task(container)
+        await self.synced_mounts.restore_for_new_task(container, self._created_versions.pop(task_id, None))
         await self._project_mounts.prepare(container)
         claim_container_name(self.containers, container)
         if await self.containers.start(id):
@@ -209,6 +214,7 @@ class EngineTaskHost:
             self._container_ids.pop(task_id, None)
             self.hooks.clear_state(id)
         self._forwarded_listeners.pop(task_id, None)
+        self._created_versions.pop(task_id, None)
         self._files.remove(task_id)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:

@@ -48,14 +48,16 @@ from worker.volumes.project_content import (
     prepare_mount_source,
 )
 from worker.volumes.project_tree import read_manifest
+from worker.volumes.synced_mounts import SyncedMounts
 
 log = structlog.get_logger()
 
 
 class ProjectMountPreparer:
-    def __init__(self, images: LocalImageStore, volumes: LocalVolumeStore) -> None:
+    def __init__(self, images: LocalImageStore, volumes: LocalVolumeStore, synced_mounts: SyncedMounts) -> None:
         self._images = images
         self._volumes = volumes
+        self._synced_mounts = synced_mounts
         self._generations: dict[str, FilesGeneration] = {}  # by volume. Managers of version 0.2.0 send none
 
     def adopt_generations(self, task: Task) -> None:
@@ -106,6 +108,7 @@ class ProjectMountPreparer:
                 with translate_disk_full("the project's files"):
                     generation = self._generations.get(point.name)
                     if await asyncio.to_thread(_needs_delivery, volume, point, generation):
+                        await self._synced_mounts.restore(point)
                         await self._deliver(container, point, volume, image, writer)
                     elif generation and not generation.image:
                         await asyncio.to_thread(deliver_no_files, volume, is_rollback=generation.is_rollback)

@@ -9,13 +9,14 @@ import asyncio
 import base64
 import os
 from collections.abc import AsyncIterator, Iterator
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import msgspec
 from aiohttp import web
 
+from common.aio.shielded_thread import await_shielded, run_in_thread_shielded
 from common.api import http
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import random_hex_id
@@ -29,10 +30,13 @@ from worker.host.events import EventBus
 from worker.host.userns import user_namespace_path
 from worker.images.job_types import ContainerRoot, GetArchiveJob, PutArchiveJob, RemovePathsJob, RootBind, StatPathJob
 from worker.images.jobs import run_subprocess_job, stream_subprocess_job
+from worker.images.layout import translate_disk_full
 from worker.images.store import LocalImageStore
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.users import resolve_user
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.sync_journal import ABSENT
+from worker.volumes.synced_mounts import SyncedMounts, is_persistent_mount, list_archive_changes
 
 
 def routes(
@@ -41,8 +45,9 @@ def routes(
     images: LocalImageStore,
     volumes: LocalVolumeStore,
     containers: ContainerManager,
+    synced_mounts: SyncedMounts,
 ) -> list[web.RouteDef]:
-    files = _PathEndpoints(events, images, volumes, containers)
+    files = _PathEndpoints(events, images, volumes, containers, synced_mounts)
     rootfs = _RootfsEndpoints(events, runtime, images, containers)
     return [
         web.head("/containers/{id}/archive", files.stat),
@@ -61,12 +66,18 @@ class _RemovePathsRequest(msgspec.Struct, frozen=True, rename="pascal"):
 
 class _PathEndpoints:
     def __init__(
-        self, events: EventBus, images: LocalImageStore, volumes: LocalVolumeStore, containers: ContainerManager
+        self,
+        events: EventBus,
+        images: LocalImageStore,
+        volumes: LocalVolumeStore,
+        containers: ContainerManager,
+        synced_mounts: SyncedMounts,
     ) -> None:
         self._events = events
         self._images = images
         self._volumes = volumes
         self._containers = containers
+        self._synced_mounts = synced_mounts
 
     async def stat(self, request: web.Request) -> web.Response:
         container, path = self._container_and_path(request)
@@ -93,8 +104,7 @@ class _PathEndpoints:
 
     async def put(self, request: web.Request) -> web.Response:
         container, path = self._container_and_path(request)
-        keep_kind = http.query_bool(request, "noOverwriteDirNonDir")
-        keep_links = http.query_bool(request, "keepLinks")
+        synced_version = _read_synced_version(request, container)
 
         async def chunks() -> AsyncIterator[bytes]:
             async for chunk in stream_request_body(request):
@@ -106,31 +116,51 @@ class _PathEndpoints:
             if http.query_bool(request, "copyUIDGID") and container.config.user:
                 user = await asyncio.to_thread(resolve_user, Path(view["root"]), container.config.user)
                 owner = (user.uid, user.gid)
+            job = PutArchiveJob(
+                do="put",
+                frames=synced_version is None,
+                path=path,
+                owner=owner,
+                keep_kind=http.query_bool(request, "noOverwriteDirNonDir"),
+                keep_links=http.query_bool(request, "keepLinks"),
+                **view,
+            )
             with _annotate_not_found(request, container):
-                await run_subprocess_job(
-                    PutArchiveJob(
-                        do="put",
-                        frames=True,
-                        path=path,
-                        owner=owner,
-                        keep_kind=keep_kind,
-                        keep_links=keep_links,
-                        **view,
-                    ),
-                    chunks(),
-                )
+                if synced_version is None:
+                    await run_subprocess_job(job, chunks())
+                else:
+                    await self._record_and_put(container, job, chunks(), synced_version)
         self._events.publish("container", "extract-to-dir", container.id, {**container.event_attributes, "path": path})
         return http.empty_response(200)
+
+    async def _record_and_put(
+        self, container: Container, job: PutArchiveJob, chunks: AsyncIterator[bytes], version: int
+    ) -> None:
+        """Receive the whole archive first, so that a client that is killed leaves no half-written file."""
+        with translate_disk_full("the synced files"), self._synced_mounts.create_upload_file() as archive:
+            async for chunk in chunks:
+                await run_in_thread_shielded(archive.write, chunk)
+            await run_in_thread_shielded(archive.flush)
+
+            changes = await run_in_thread_shielded(list_archive_changes, archive, job["path"])
+            async with self._synced_mounts.recording(container, job["root"], changes, version):
+                await await_shielded(run_subprocess_job(job, Path(f"/proc/self/fd/{archive.fileno()}")))
 
     async def remove(self, request: web.Request) -> web.Response:
         """Remove paths from a container. This is a Shoal extension: Docker has to run a command in the container."""
         container = self._containers.get(request.match_info["id"])
+        synced_version = _read_synced_version(request, container)
         body = await http.read_json(request, _RemovePathsRequest)
 
         async def paths() -> AsyncIterator[bytes]:
             yield msgspec.json.encode(body.paths)
 
-        async with _container_root(self._images, self._volumes, container) as view:
+        async with _container_root(self._images, self._volumes, container) as view, AsyncExitStack() as stack:
+            if synced_version is not None:
+                changes = dict.fromkeys(body.paths, ABSENT)
+                await stack.enter_async_context(
+                    self._synced_mounts.recording(container, view["root"], changes, synced_version)
+                )
             await run_subprocess_job(RemovePathsJob(do="remove", **view), paths())
         return http.empty_response()
 
@@ -140,6 +170,16 @@ class _PathEndpoints:
         if not path or "\0" in path:
             raise InvalidArgument("missing required parameter 'path'")
         return container, path
+
+
+def _read_synced_version(request: web.Request, container: Container) -> int | None:
+    """Return the service version under which a remote `watch` wants its changes to mounts recorded, if there can be any."""
+    text = request.query.get("syncedVersion")
+    if text is None or not any(map(is_persistent_mount, container.record.mounts)):
+        return None
+    if not (text.isascii() and text.isdigit() and len(text) < 20):
+        raise InvalidArgument(f"invalid syncedVersion {text!r}: must be a number")
+    return int(text)
 
 
 class _RootfsEndpoints:

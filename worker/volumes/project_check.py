@@ -30,6 +30,7 @@ from worker.runtime.syscalls import open_directory
 from worker.volumes.project_index import list_image
 from worker.volumes.project_record import read_record
 from worker.volumes.project_tree import ProjectTree, read_manifest, scan_image
+from worker.volumes.sync_journal import RestoredProjectTree, read_journal
 
 _MAX_DEPTH = 256  # path components
 
@@ -37,7 +38,8 @@ _MAX_DEPTH = 256  # path components
 def check_volume(volume: Path, request: CheckFilesRequest) -> CheckFilesResponse:
     with open_directory(volume) as root:
         record = read_record(root)
-        response = _compare(record.files, root, _decode_files(request), request)
+        tree = RestoredProjectTree(root, read_journal(volume))
+        response = _compare(record.files, tree, _decode_files(request), request)
     has_deployed_files = record.is_complete and record.image == request.image
     return replace(response, is_unchanged=response.is_unchanged and has_deployed_files)
 
@@ -48,7 +50,7 @@ def check_image(image_root: Path, request: CheckFilesRequest) -> CheckFilesRespo
     project = _decode_files(request)
     with open_directory(image_root) as root:
         response = _compare(
-            DeliveredFiles(written=deployed, manifest=read_manifest(image_root)), root, project, request
+            DeliveredFiles(written=deployed, manifest=read_manifest(image_root)), ProjectTree(root), project, request
         )
     carried = _find_carried_files(deployed, project, response.ignored)
     combined = {**carried, **project}
@@ -88,13 +90,14 @@ def _decode_files(request: CheckFilesRequest) -> Listing:
     return project
 
 
-def _compare(delivered: DeliveredFiles, root: int, project: Listing, request: CheckFilesRequest) -> CheckFilesResponse:
+def _compare(
+    delivered: DeliveredFiles, tree: ProjectTree, project: Listing, request: CheckFilesRequest
+) -> CheckFilesResponse:
     try:
         manifest = msgspec.json.decode(request.manifest, type=FilesManifest)
         tracking = msgspec.json.decode(request.tracking, type=FileTracking)
     except msgspec.MsgspecError as error:
         raise ValueError(f"invalid manifest: {error}") from None
-    tree = ProjectTree(root)
     plan = plan_checkout(
         delivered,
         tree,

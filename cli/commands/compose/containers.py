@@ -28,7 +28,7 @@ from cli.names.containers import running_tasks, task_container_id
 from cli.names.services import Service, compose_service_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
-from cli.stack.current import current_project_name, find_project_services
+from cli.stack.current import announce_remote_project, current_project_name, find_project_services
 from cli.stack.replicas import select_replica_tasks
 from cli.terminal.tty import check_stdin_is_tty
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
@@ -191,6 +191,8 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
     src, dest = parse_copy_path(source), parse_copy_path(target)
     if bool(src.container) == bool(dest.container):
         raise click.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
+    if dest.container:
+        announce_remote_project(session)
     containers = _find_containers(session, src.container or dest.container, index, include_exited=True)
     if src.container:
         copy_files(session.client, src._replace(container=containers[0]), dest, owners=archive, follow=follow_link)

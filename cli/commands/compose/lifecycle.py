@@ -20,7 +20,7 @@ from cli.session import CliSession
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.build_flags import BuildFlags
-from cli.stack.current import current_project_name, find_project_services
+from cli.stack.current import announce_remote_project, current_project_name, find_project_services
 from cli.stack.database_ports import confirm_new_database_ports
 from cli.stack.existing_images import find_or_build_images
 from cli.stack.image_sources import prepare_project_images
@@ -89,6 +89,7 @@ def create(
 @click.pass_obj
 def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple[str, ...]) -> None:
     """Named volumes are kept. `shoal up` deploys the services again."""
+    announce_remote_project(session)
     stack = current_project_name(session)
     services = find_project_services(session, names, skip_undeployed=True)
     if not stop:
@@ -119,6 +120,7 @@ def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
 @click.pass_obj
 def kill(session: CliSession, /, signal: str | None, names: tuple[str, ...], **_: object) -> None:
     """After SIGKILL, the services stay stopped until `start` or `up`."""
+    announce_remote_project(session)
     if signal is not None and signal.upper().removeprefix("SIG") not in ("KILL", "9"):
         for container in list_project_containers(session, names):
             session.client.post(object_path("containers", container["Id"], "kill"), signal=signal)
@@ -141,6 +143,7 @@ def unpause(session: CliSession, names: tuple[str, ...]) -> None:
 
 
 def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str, action: str) -> None:
+    announce_remote_project(session)
     for container in list_project_containers(session, names):
         if container["State"] == state:
             session.client.post(object_path("containers", container["Id"], action))
@@ -151,6 +154,7 @@ def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str
 @names_argument("SERVICE=REPLICAS")
 @click.pass_obj
 def scale(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
+    announce_remote_project(session)
     targets = {}
     for name, replicas in [*map(parse_scale, names)]:
         (service,) = find_project_services(session, [name])

@@ -20,6 +20,7 @@ from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 from cli.stack.current import load_current_project
 from cli.stack.existing_images import ChosenImages, find_or_build_images
 from cli.stack.node import DeployTargetNode
@@ -114,6 +115,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
         flags.interactive and not flags.detach, should_allocate_tty(read_options(TerminalFlags, params))
     )
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
+    announce_remote_target(session, "Stack", project.name)
     [name] = project.options.services
     project = project._replace(keeps_deployed_files=True)
     if flags.container_name:

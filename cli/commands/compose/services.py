@@ -16,7 +16,7 @@ from cli.names.actions import restart_services_in_order, start_services_and_wait
 from cli.names.arguments import names_argument
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
-from cli.stack.current import current_project_name, find_project_services
+from cli.stack.current import announce_remote_project, current_project_name, find_project_services
 from cli.stack.options import project_options_from
 from cli.stack.undeployed_files import warn_about_undeployed_files
 
@@ -43,6 +43,7 @@ def logs(session: CliSession, /, names: tuple[str, ...], no_color: bool, no_log_
 @_services_argument
 @click.pass_obj
 def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
+    announce_remote_project(session)
     stop_services_and_wait(session.client, find_project_services(session, names, skip_undeployed=True), timeout)
 
 
@@ -50,6 +51,7 @@ def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> No
 @_services_argument
 @click.pass_obj
 def start(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_project(session)
     if not (services := find_project_services(session, names)):
         raise CliError(f"stack {current_project_name(session)} has no services to start: run `shoal up` to deploy it")
     start_services_and_wait(session.client, services)
@@ -61,6 +63,7 @@ def start(session: CliSession, names: tuple[str, ...]) -> None:
 @_services_argument
 @click.pass_obj
 def restart(session: CliSession, no_deps: bool, timeout: int | None, names: tuple[str, ...]) -> None:
+    announce_remote_project(session)
     services = find_project_services(session, names)
     restart_services_in_order(session.client, services, timeout, None, dependents=not no_deps)
     warn_about_undeployed_files(session.client, project_options_from(session, {}), services)

@@ -20,6 +20,7 @@ from cli.names.containers import run_on_container_or_services, running_tasks, ta
 from cli.names.services import Service, ServiceOrStackMatch
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
+from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import project_targets_argument, targets_argument
 from cli.stack.undeployed_files import warn_about_undeployed_files
 
@@ -48,6 +49,7 @@ def apply_to_current_project(session: CliSession, action: Callable[[list[Service
     from cli.stack.current import match_current_project
 
     match = match_current_project(session, "CONTAINER|SERVICE|STACK")
+    announce_remote_target(session, "Stack", match.stack)
     action(match.services)
     print(match.stack)
 
@@ -83,6 +85,7 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
 
     if not names:
         apply_to_current_project(session, stop_services)
+    announce_remote_target(session, "Target", *names)
     _for_each_target(client, names, stop_container, stop_services)
 
 
@@ -111,6 +114,7 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
 
     if not names:
         apply_to_current_project(session, restart_services)
+    announce_remote_target(session, "Target", *names)
     _for_each_target(
         client,
         names,
@@ -126,6 +130,7 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
 @targets_argument()
 @click.pass_obj
 def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Target", *names)
     client = session.client
 
     def kill_services(services: list[Service]) -> None:
@@ -140,6 +145,7 @@ def kill(session: CliSession, signal: str | None, names: tuple[str, ...]) -> Non
 @targets_argument()
 @click.pass_obj
 def pause(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Target", *names)
     _post_to_containers(session.client, names, "pause")
 
 
@@ -147,6 +153,7 @@ def pause(session: CliSession, names: tuple[str, ...]) -> None:
 @targets_argument()
 @click.pass_obj
 def unpause(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Target", *names)
     _post_to_containers(session.client, names, "unpause")
 
 
@@ -219,4 +226,5 @@ def rm(session: CliSession, force: bool, volumes: bool, names: tuple[str, ...]) 
             reject_service,
         )
 
+    announce_remote_target(session, "Target", *names)
     remove_each(names, remove, force)

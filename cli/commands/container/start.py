@@ -16,6 +16,7 @@ from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import project_targets_argument
 from cli.terminal.attached import AttachOptions
 from cli.terminal.tty import check_stdin_is_tty
@@ -37,6 +38,7 @@ def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool
         if attach or interactive:
             raise click.UsageError("--attach and --interactive require the name of a container")
         apply_to_current_project(session, lambda services: start_services_and_wait(session.client, services))
+    announce_remote_target(session, "Target", *names)
     if not (attach or interactive):
         for_each_name(names, lambda n: _start_by_name(session.client, n))
         return

@@ -15,6 +15,7 @@ from cli.service.references import resolve_spec_references
 from cli.service.spec import MODES, build_service_spec
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(
@@ -46,6 +47,7 @@ def create(
     session: CliSession, /, detach: bool, quiet: bool, no_resolve_image: bool, with_registry_auth: bool, **_: object
 ) -> None:
     spec = build_service_spec(click.get_current_context())
+    announce_remote_target(session, "Service", spec.get("Name") or "without a name")
     resolve_spec_references(session.client, spec)
     if not no_resolve_image:
         pin_image_digest(session.client, spec)

@@ -10,6 +10,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(
@@ -22,6 +23,7 @@ from cli.session import CliSession
 @click.pass_obj
 def maintenance(session: CliSession, state: str, name: str) -> None:
     """The service's routes respond with 503, and its tasks keep running. Deploys and rollbacks do not end it."""
+    announce_remote_target(session, "Service", name)
     client = session.client
     enabled = state == "on"
     service = fetch_service(client, name)

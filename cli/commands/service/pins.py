@@ -15,6 +15,7 @@ from cli.names.arguments import complete_argument, name_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
+from cli.stack.announce import announce_remote_target
 from cli.stack.pins import PINS_PATH
 
 _COLUMNS: Columns = {
@@ -50,6 +51,7 @@ def repin(session: CliSession, name: str, node: str, source: str) -> None:
 
     To keep the data, stop the service and copy its host paths to NODE first. Anonymous volumes start empty.
     """
+    announce_remote_target(session, "Service", name)
     with suppress(ApiError):  # a removed service keeps its pins
         name = fetch_service(session.client, name)["Spec"]["Name"]
     result = session.client.post(object_path(PINS_PATH.removeprefix("/"), name), {"Node": node, "Source": source})

@@ -11,6 +11,7 @@ from cli.names.project_services import fetch_service
 from cli.names.removal import remove_by_any_name
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE [SERVICE...]")
@@ -23,4 +24,5 @@ def rm(session: CliSession, names: tuple[str, ...]) -> None:
     def resolve(name: str) -> str:
         return str(fetch_service(session.client, name)["Spec"]["Name"])
 
+    announce_remote_target(session, "Service", *names)
     for_each_name(names, lambda name: remove_by_any_name("service", name, remove, resolve))

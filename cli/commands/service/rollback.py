@@ -11,6 +11,7 @@ from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE")
@@ -19,6 +20,7 @@ from cli.session import CliSession
 @name_argument("SERVICE")
 @click.pass_obj
 def rollback(session: CliSession, detach: bool, quiet: bool, name: str) -> None:
+    announce_remote_target(session, "Service", name)
     service = fetch_service(session.client, name)
     service_id = update_service(session.client, service, service["Spec"], rollback=True)
     print(name, flush=True)

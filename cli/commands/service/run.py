@@ -10,6 +10,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.project_services import fetch_service
 from cli.service.runs import follow_job_run
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(
@@ -24,6 +25,7 @@ from cli.session import CliSession
 @click.pass_obj
 def run(session: CliSession, detach: bool, name: str, words: tuple[str, ...]) -> None:
     """Streams the job's output and exits with its exit code. ARGs replace the job's configured arguments."""
+    announce_remote_target(session, "Service", name)
     service = fetch_service(session.client, name)
     body = {"Args": list(words)} if words else {}
     number = session.client.post(object_path("shoal/v1/cluster/services", service["ID"], "run"), body)["Run"]

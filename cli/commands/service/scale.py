@@ -13,6 +13,7 @@ from cli.names.project_services import fetch_service
 from cli.service.spec import set_replicas as set_scale
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(
@@ -24,7 +25,9 @@ from cli.session import CliSession
 @names_argument("SERVICE=REPLICAS")
 @click.pass_obj
 def scale(session: CliSession, detach: bool, names: tuple[str, ...]) -> None:
-    scale_services(session.client, dict(map(parse_scale, names)), detach=detach)
+    targets = dict(map(parse_scale, names))
+    announce_remote_target(session, "Service", *targets)
+    scale_services(session.client, targets, detach=detach)
 
 
 def scale_services(client: DaemonClient, targets: dict[str, int], *, detach: bool) -> None:

@@ -27,6 +27,7 @@ from cli.service.spec import ServiceFlags, apply_update_options
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
+from cli.stack.announce import announce_remote_target
 from common.compose.names import STACK_LABEL
 
 
@@ -57,6 +58,7 @@ from common.compose.names import STACK_LABEL
 def update(
     session: CliSession, /, detach: bool, quiet: bool, rollback: bool, with_registry_auth: bool, name: str, **_: object
 ) -> None:
+    announce_remote_target(session, "Service", name)
     client = session.client
     service = fetch_service(client, name)
     spec = service["Spec"] if rollback else _build_updated_spec(client, service["Spec"])

@@ -16,6 +16,7 @@ from cli.flags.shared import no_progress_option
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument
 from cli.stack.current import load_current_project, require_current_project
 from cli.stack.node import DeployTargetNode
@@ -81,6 +82,7 @@ def deploy(
     with reporting_compose_errors(file=compose):
         check_stack_name(name)
         project, contents = normalize_project(compose), read_secrets_and_configs(compose)
+    announce_remote_target(session, "Stack", name)
     images = {key: str(service.get("image") or "") for key, service in project["services"].items()}
     if resolve_image == "changed":
         deployed = {

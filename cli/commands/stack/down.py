@@ -16,13 +16,15 @@ from cli.flags.shared import stop_timeout_option
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
+from cli.stack.announce import announce_target
 from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
-from cli.stack.target import announce_target, confirm_origin
+from cli.stack.target import confirm_origin, confirm_remote_target
 from cli.stack.teardown import remove_stack, remove_with_dependents
 from cli.stack.variables import load_stack_project, with_stored_variables
 from common.compose.names import StackContext, is_external_resource
+from common.composefile.load import MergedComposeFiles
 from common.errors import ShoalError
 
 
@@ -55,7 +57,10 @@ def down(
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
-    only the named services use. On a terminal, -v asks before it deletes a remote cluster's volumes.
+    only the named services use.
+
+    On a terminal, asks first if the node is remote and not for development, unless you pass --yes or --context. -v asks before it
+    deletes a remote cluster's volumes, unless you pass --yes.
     """
     if names and rmi:
         raise CliError("--rmi applies to the whole stack and cannot be combined with service names")
@@ -72,6 +77,10 @@ def down(
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
+    if is_interactive() and not prompt:
+        subject = f"{', '.join(names)} of stack {name}" if names else f"stack {name}"
+        confirm_remote_target(session, f"removes {subject}", _preview(loader) if files else None, yes=yes)
+
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
             remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout, prompt=prompt)
@@ -98,6 +107,14 @@ def down(
         if volumes:
             _name_leftover_volumes(session, name)
     remove_project_images(session.client, name, images)
+
+
+def _preview(loader: ProjectLoader) -> MergedComposeFiles | None:
+    """Return None for invalid files, which must not prevent a removal."""
+    try:
+        return loader.preview()
+    except (CliError, ShoalError):
+        return None
 
 
 def _list_declared_volumes(session: CliSession, options: ComposeProjectOptions, stack: str) -> list[str]:

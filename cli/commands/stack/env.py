@@ -21,13 +21,13 @@ from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
+from cli.stack.announce import announce_remote_target, announce_target
 from cli.stack.import_target import find_import_target, is_stored_as_project_variables
 from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.request import STACKS_PATH, deploying_user, stack_api_path
 from cli.stack.selection import select_stack
 from cli.stack.status import warn_about_unreachable_services
-from cli.stack.target import announce_target
 from cli.stack.variables import require_stored_variables, stored_values_path
 from common.compose.names import STACK_LABEL
 from common.compose.variables import (
@@ -132,6 +132,7 @@ def unset(session: CliSession, stack: str | None, applies: bool, names: tuple[st
 def import_file(session: CliSession, stack: str | None, applies: bool, named: str, file: str) -> None:
     """Deploys then use the stored file instead of the checkout's. Stored variables that are not in FILE are kept."""
     stack = _require_stack(session, stack)
+    announce_remote_target(session, "Stack", stack)
     stored = require_stored_variables(session.client, stack)
     shared = project_variables(stored.values)
     target = find_import_target(session.client, stack, stored, file, named)
@@ -208,6 +209,7 @@ def _read_piped_value() -> str:
 
 
 def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, applies: bool) -> None:
+    announce_remote_target(session, "Stack", stack)
     verb = "Set" if "Set" in update else "Unset"
     names = [*update[verb]]
     if "File" in update:

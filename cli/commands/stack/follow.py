@@ -18,6 +18,7 @@ from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
+from cli.stack.announce import announce_remote_target
 from cli.stack.request import stack_api_path
 from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
@@ -102,6 +103,7 @@ def follow(
             "--secret": secret,
         }
         warn_ignored({**ignored, "--path": path, "--timeout": timeout, "--user": user}, "with --stop")
+        announce_remote_target(session, "Stack", stop)
         session.client.delete(stack_api_path(stop, "follow"))
         print(f"Stack {stop} no longer follows a repository")
         return
@@ -116,6 +118,7 @@ def follow(
     name = stack_name(project, repository)
     if not project:
         name = _find_stack_name(session.client, name, request)
+    announce_remote_target(session, "Stack", name)
     if user or timeout is not None:
         _check_builds_supported(session.client, name)
     request = _fetch_kept_settings(session.client, name, repository) | request

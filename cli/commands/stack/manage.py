@@ -17,6 +17,7 @@ from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
+from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument, stack_name_option
 from cli.stack.plan import Step
 from cli.stack.request import stack_api_path
@@ -106,6 +107,7 @@ def rm(session: CliSession, project: str | None, names: tuple[str, ...]) -> None
     if not names:
         raise click.UsageError("Missing argument 'STACK [STACK...]'.")
 
+    announce_remote_target(session, "Stack", *names)
     missing = []
     for stack in names:
         # A failed `docker stack deploy` can leave behind a node-local network from the compose file.

@@ -19,6 +19,7 @@ from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
+from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_name_option
 from cli.stack.current import require_current_project
 from cli.stack.options import project_options
@@ -67,6 +68,7 @@ def rollback(
     name = select_stack(session, name, given)
     if not name:
         raise click.UsageError("Missing argument 'STACK', and there is no compose file in this directory")
+    announce_remote_target(session, "Stack", name)
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     stored = fetch_stored_variables(session.client, name).values
     if not dry_run and is_interactive():

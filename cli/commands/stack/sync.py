@@ -12,6 +12,7 @@ from cli.follow.sync import describe_build_outcome, plan_for_revision, request_p
 from cli.session import CliSession
 from cli.show.revision_source import abbreviate_source, describe_source
 from cli.show.status_area import StatusLines
+from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument
 from cli.stack.plan import print_plan_notes
 from cli.stack.status import warn_about_unreachable_services
@@ -29,6 +30,7 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, name: st
     Retries a commit that failed to build, and deploys a commit again if the stored variables have changed. Ctrl-C leaves the build
     running.
     """
+    announce_remote_target(session, "Stack", name)
     client = session.client
     build = request_poll(client, name, force=force, approve=approve)
     if build is None:

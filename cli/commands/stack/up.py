@@ -175,7 +175,7 @@ def up(session: CliSession, /, **given: Any) -> None:
             accepted = _preview_import(node, project, options)
             server_env.store()
 
-        watcher = _create_watch_session(client, project, builds=not options.no_build) if options.watch else None
+        watcher = _create_watch_session(session, project, builds=not options.no_build) if options.watch else None
         deployed = _build_and_deploy(node, project, options, accepted)
 
     if options.import_project:
@@ -320,10 +320,10 @@ def _removal_scope(project: ComposeProject) -> dict[str, str]:
     return {"directory": project.files.directory, "services": services} if project.keep_orphans else {}
 
 
-def _create_watch_session(client: DaemonClient, project: ComposeProject, *, builds: bool) -> FileWatchSession:
-    from cli.develop.session import FileWatchSession
+def _create_watch_session(session: CliSession, project: ComposeProject, *, builds: bool) -> FileWatchSession:
+    from cli.develop.session import create_watch_session
 
-    return FileWatchSession(client, project, builds=builds)
+    return create_watch_session(session, project, builds=builds)
 
 
 def wait_for_stack(

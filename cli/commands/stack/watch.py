@@ -7,7 +7,8 @@ from typing import Any
 import click
 
 from cli.api.errors import EXIT_INTERRUPTED, SilentExit
-from cli.develop.session import FileWatchSession
+from cli.compose.find import ProjectLoader
+from cli.develop.session import create_watch_session
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
@@ -16,8 +17,7 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
-from cli.stack.target import confirm_project_origin
-from cli.stack.variables import load_stack_project
+from cli.stack.target import confirm_project_origin, load_and_announce_project
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
@@ -26,15 +26,19 @@ from cli.stack.variables import load_stack_project
 @click.option("--no-up", is_flag=True, help="Do not build and deploy the services first")
 @click.option("--prune", is_flag=True, default=True, help="Remove replaced images (default true)")
 @click.option("--quiet", is_flag=True, help="Hide build output")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation")
 @click.pass_obj
-def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, **given: Any) -> None:
+def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, yes: bool, **given: Any) -> None:
     """Builds and deploys the services like `shoal up`, then applies the develop.watch rules whenever files change.
 
-    Ctrl-C leaves the stack running.
+    Ctrl-C leaves the stack running. On a terminal, asks first if the node is remote and not for development, unless you pass --yes
+    or --context. The next `shoal up` restores the files that were synced to a remote node.
     """
-    project, client = load_stack_project(session.client, project_options_from(session, given)), session.client
+    client = session.client
+    project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
+    project = project._replace(is_confirmed=yes)
     confirm_project_origin(DeployTargetNode(client), project)
-    with FileWatchSession(client, project, quiet=quiet, prune=prune) as watcher:
+    with create_watch_session(session, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:
             lines = StatusLines(project.only or project.compose["services"], quiet=quiet)

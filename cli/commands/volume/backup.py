@@ -22,6 +22,7 @@ from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.progress import print_progress_messages
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
+from cli.stack.announce import announce_remote_target
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 key_file_option = click.option(
@@ -241,6 +242,7 @@ def restore(
     if snapshot and at:
         raise click.UsageError("--snapshot and --at are mutually exclusive")
 
+    announce_remote_target(session, "Volume", volume)
     source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
     volume = _resolve_backed_up_volume(session, source, volume)
     if cancel:

@@ -10,6 +10,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import complete_argument, name_argument
 from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(
@@ -26,6 +27,7 @@ def choose(session: CliSession, name: str, node: str, empty: bool) -> None:
 
     The volume or replica on NODE becomes the primary. Nothing is copied, and volumes of that name on other nodes are not deleted.
     """
+    announce_remote_target(session, "Volume", name)
     name = resolve_volume_name(session.client, name)
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "choose"), {"Node": node, "Empty": empty})
     print(f"{name} {'starts empty' if empty else 'continues with the data'} on {node}")

@@ -11,6 +11,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument, names_argument
 from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="VOLUME [VOLUME...]", examples=["shoal volume ack shop_data"])
@@ -40,6 +41,7 @@ def revert(session: CliSession, name: str, to: str, on: str, detach: bool) -> No
 
     The current data is not merged and not deleted. It is set aside in turn, so another revert undoes this one.
     """
+    announce_remote_target(session, "Volume", name)
     name = resolve_volume_name(session.client, name)
     before = find_cluster_volume(session, name)
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "revert"), {"To": to, "Node": on})

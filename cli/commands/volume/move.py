@@ -14,6 +14,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import complete_argument, name_argument
 from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 POLL_INTERVAL = 0.5  # seconds
 
@@ -29,6 +30,7 @@ def move(session: CliSession, name: str, node: str, detach: bool) -> None:
     The services then stop for the final sync and restart on the new node. Their other volumes move too. To cancel a move, move the
     volume to its current node.
     """
+    announce_remote_target(session, "Volume", name)
     name = resolve_volume_name(session.client, name)
     known_losses = find_cluster_volume(session, name).get("Losses") or ()
     session.client.post(object_path(CLUSTER_VOLUMES_PATH, name, "move"), {"Node": node})

@@ -340,6 +340,7 @@ def test_replaced_images_are_removed_once_unused() -> None:
 def test_sync_targets_are_selected_by_task_state(states: list[str], expected: list[str]) -> None:
     tasks = [
         {
+            "ID": str(number),
             "Name": f"shop_web.1.{number}",
             "ServiceID": "s",
             "NodeID": "n",

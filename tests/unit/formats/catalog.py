@@ -205,6 +205,7 @@ import worker.volumes.base
 import worker.volumes.epoch_record
 import worker.volumes.project_index
 import worker.volumes.project_record
+import worker.volumes.sync_journal
 
 
 class _GitFetchResponse(common.protocol.gitops_api.PollRepositoryResponse, frozen=True, kw_only=True):
@@ -384,6 +385,7 @@ FILES: dict[str, Any] = {
     "root file system record file": worker.images.rootfs.RootfsRecord,
     "volume record file": worker.volumes.base.VolumeInfo,
     "project files index entry": worker.volumes.project_index.IndexedFile,
+    "journal of synced files": worker.volumes.sync_journal.SyncJournal,
     "project files delivery journal": worker.volumes.project_record.DeliveryJournal,
     "project files delivery record": worker.volumes.project_record.StoredDeliveryRecord,
     "volume placement file": worker.volumes.epoch_record.VolumeEpochRecord,

@@ -217,7 +217,14 @@ async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackClus
             body, params = await request_for(cluster, path, object)
             name = object.spec.name if isinstance(object, Stack) else object.id
             status, reply = await cluster.call_as(ALICE, method, re.sub("{.*?}", name, path), body, **params)
-            conflicts = ("is in use by", "awaiting approval", "is not a job", "declares no route", "build it again")
+            conflicts = (
+                "is in use by",
+                "awaiting approval",
+                "is not a job",
+                "declares no route",
+                "build it again",
+                "has no task",
+            )
             is_conflict = any(text in reply for text in conflicts)
             is_removed = "no such service in stack shop" in reply  # by an earlier DELETE route
             is_not_followed = "stack shop has no build" in reply or "stack shop does not follow" in reply

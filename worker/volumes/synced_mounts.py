@@ -1,0 +1,178 @@
+"""Undoes what a remote `shoal watch` synced into mounts, which outlive the containers that a deploy replaces.
+
+Each sync is journaled first (worker/volumes/sync_journal.py), under the version of the task's service. The files are restored before a
+task of another version starts. The managers ensure that the next deploy creates one (manager/api/synced_files.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+import posixpath
+import tempfile
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import IO
+
+import structlog
+
+from common.aio.shielded_thread import run_in_thread_shielded
+from common.errors import Unavailable
+from common.project_paths import PATH_KIND_LABEL
+from common.projectfiles.listing import DIRECTORY, SYMLINK, encode_name, format_digest
+from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, Container
+from worker.engine.container.record import MountPoint
+from worker.images.containerpath import resolve_symlinks
+from worker.images.layer_io import read_chunks
+from worker.images.layout import translate_disk_full
+from worker.images.tar import tarformat
+from worker.images.tar.extractor import split_tar_member_name
+from worker.images.tar.tarread import TarByteReader, read_tar_entries
+from worker.runtime.syscalls import open_directory
+from worker.volumes.local import LocalVolumeStore
+from worker.volumes.sync_journal import (
+    REGULAR_FILE,
+    FileState,
+    JournaledDirectory,
+    read_journal,
+    record_sync,
+    restore_originals,
+)
+
+log = structlog.get_logger()
+
+
+class SyncedMounts:
+    """`directory` holds the journals of bind mounts, and uploads in progress."""
+
+    def __init__(self, volumes: LocalVolumeStore, directory: Path) -> None:
+        self._volumes = volumes
+        self._directory = directory
+        self._lock = asyncio.Lock()  # replicas share volumes, and a half-written file would pass for the application's
+
+    def create_upload_file(self) -> IO[bytes]:
+        self._directory.mkdir(0o700, exist_ok=True)
+        return tempfile.TemporaryFile(dir=self._directory)
+
+    @asynccontextmanager
+    async def recording(
+        self, container: Container, root: str, changes: Mapping[str, FileState], version: int
+    ) -> AsyncIterator[None]:
+        """Journal the changes that the block makes to the container's paths. Raises NoSpace and Unavailable.
+
+        `root` is the container's root directory, and the caller has acquired its volumes.
+        """
+        async with self._lock:
+            try:
+                with translate_disk_full("the files that watch replaces"):
+                    await run_in_thread_shielded(self._record, container, root, changes, version)
+            except OSError as error:
+                raise Unavailable(f"cannot save the files that watch would replace: {error}") from None
+            yield
+
+    def _record(self, container: Container, root: str, changes: Mapping[str, FileState], version: int) -> None:
+        by_directory: dict[JournaledDirectory, dict[str, FileState]] = {}
+        for path, state in _resolve_paths(root, changes):
+            point = _find_mount(container, path)
+            if point and is_persistent_mount(point):
+                name = posixpath.normpath(posixpath.join(point.subpath, posixpath.relpath(path, point.destination)))
+                by_directory.setdefault(self._locate(point), {})[name] = state
+
+        for directory, names in by_directory.items():
+            record_sync(
+                directory, names, container.labels.get(SERVICE_NAME_LABEL, ""), _tag_version(container, version)
+            )
+
+    async def restore_for_new_task(self, container: Container, version: int | None) -> None:
+        """Undo the syncs into other versions of the task's service. `version` is None if it is unknown."""
+        for point in filter(is_persistent_mount, container.record.mounts):
+            directory = self._locate(point)
+            if not directory.journal.exists():
+                continue
+
+            journal = await asyncio.to_thread(read_journal, directory.journal_parent)
+            synced = journal.versions.get(container.labels.get(SERVICE_NAME_LABEL, ""))
+            if synced is not None and synced != _tag_version(container, version):
+                async with self._acquired(point, container):
+                    await self.restore(point)
+
+    async def restore(self, point: MountPoint) -> None:
+        """Undo all syncs into a mount. After a failure, the service still starts, and its next task tries again."""
+        directory = self._locate(point)
+        if not directory.journal.exists():
+            return
+        async with self._lock:
+            try:
+                if directory.journal.exists():
+                    await run_in_thread_shielded(restore_originals, directory)
+            except (OSError, ValueError) as error:
+                log.error("failed to restore the files that watch synced", path=str(directory.data), error=str(error))
+
+    @asynccontextmanager
+    async def _acquired(self, point: MountPoint, container: Container) -> AsyncIterator[None]:
+        if point.type != "volume":
+            yield
+            return
+        user = f"restore-for-{container.id}"
+        await self._volumes.acquire(point.name, user)
+        try:
+            yield
+        finally:
+            await self._volumes.release(point.name, user)
+
+    def _locate(self, point: MountPoint) -> JournaledDirectory:
+        if point.type == "bind":
+            key = format_digest(hashlib.sha256(os.fsencode(point.source)))
+            return JournaledDirectory(Path(point.source), self._directory / key)
+
+        data = Path(self._volumes.get(point.name).mountpoint)
+        if PATH_KIND_LABEL in point.labels:  # containers see only a subdirectory, so replicas can include the journal
+            return JournaledDirectory(data, data)
+        return JournaledDirectory(data, data.parent)
+
+
+def is_persistent_mount(point: MountPoint) -> bool:
+    return point.rw and point.type in ("volume", "bind")
+
+
+def _tag_version(container: Container, version: int | None) -> str:
+    """Include the service's ID, because a volume outlives `down`."""
+    return f"{container.labels.get(SERVICE_LABEL, '')}/{version}"
+
+
+def _find_mount(container: Container, path: str) -> MountPoint | None:
+    around = (point for point in container.record.mounts if f"{path}/".startswith(f"{point.destination.rstrip('/')}/"))
+    return max(around, key=lambda point: len(point.destination), default=None)
+
+
+def _resolve_paths(root: str, changes: Mapping[str, FileState]) -> Iterator[tuple[str, FileState]]:
+    """Yield the absolute paths that a sync writes. It follows the symlinks in parents, but not in the last component."""
+    with open_directory(root) as descriptor:
+        for path, state in changes.items():
+            parent, name = posixpath.split(posixpath.normpath(f"/{path.lstrip('/')}"))
+            yield posixpath.join(resolve_symlinks(descriptor, parent), name), state
+
+
+def list_archive_changes(archive: IO[bytes], destination: str) -> dict[str, FileState]:
+    """Return the state that an uncompressed tar gives each path below `destination`. Blocking. Raises InvalidArgument."""
+    os.lseek(archive.fileno(), 0, os.SEEK_SET)
+
+    def locate(name: str) -> str:
+        return posixpath.join(destination, *split_tar_member_name(name))
+
+    changes: dict[str, FileState] = {}
+    for entry, read_data in read_tar_entries(TarByteReader(read_chunks(archive.fileno()))):
+        if entry.type == tarformat.DIRECTORY:
+            changes[locate(entry.name)] = FileState(DIRECTORY)
+        elif entry.type == tarformat.SYMLINK:
+            changes[locate(entry.name)] = FileState(SYMLINK, encode_name(entry.link))
+        elif entry.type == tarformat.HARD_LINK and locate(entry.link) in changes:
+            changes[locate(entry.name)] = changes[locate(entry.link)]
+        elif entry.type == tarformat.FILE:
+            digest = hashlib.sha256()
+            for view in read_data():
+                digest.update(view)
+            changes[locate(entry.name)] = FileState(REGULAR_FILE, format_digest(digest))
+    return changes
