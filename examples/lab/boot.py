@@ -36,14 +36,33 @@ def read_text(path: str) -> str:
         return file.read()
 
 
+def mount_overlays(disk: str) -> None:
+    for own, shared in (("etc", "/etc"), ("lib", "/var/lib")):
+        mount("overlay", shared, f"lowerdir={shared},upperdir={disk}/{own},workdir={disk}/{own}.work")
+
+
+def mount_copies(disk: str) -> None:
+    """Give the host a copy of the readable files in /etc, and an empty /var/lib."""
+    import contextlib
+    import shutil
+
+    if not os.listdir(f"{disk}/etc"):
+        with contextlib.suppress(shutil.Error):  # raised at the end, for the unreadable files
+            shutil.copytree("/etc", f"{disk}/etc", symlinks=True, dirs_exist_ok=True)
+    mount("none", "/etc", source=f"{disk}/etc", flags=MS_BIND)
+    mount("none", "/var/lib", source=f"{disk}/lib", flags=MS_BIND)
+
+
 def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
     """Set up the hostname and all mounts except cgroups and /proc, which is still the machine's."""
     socket.sethostname(name)
     for folder in ("shoal", "etc", "etc.work", "lib", "lib.work", "tmp"):
         os.makedirs(f"{disk}/{folder}", exist_ok=True)
     os.chmod(f"{disk}/tmp", 0o1777)
-    for own, shared in (("etc", "/etc"), ("lib", "/var/lib")):
-        mount("overlay", shared, f"lowerdir={shared},upperdir={disk}/{own},workdir={disk}/{own}.work")
+    if os.stat("/etc").st_uid == 0:
+        mount_overlays(disk)
+    else:  # in an ordinary user's namespace, overlayfs cannot copy up the files of the machine's root
+        mount_copies(disk)
     os.makedirs("/var/lib/shoal", exist_ok=True)
     mount("none", "/var/lib/shoal", source=f"{disk}/shoal", flags=MS_BIND)
     if os.path.isdir("/var/lib/docker"):  # the host's daemon must not find this machine's Compose projects

@@ -96,6 +96,8 @@ def user_namespace_path(userns: UserNamespace | None) -> str:
 def map_to_host_ids(pid: int, user: Mapping[str, int]) -> tuple[int, int]:
     """Map an OCI `user` (uid and gid) in the process's user namespace to host IDs. Raises Conflict if the process has exited."""
     try:
+        if os.path.samefile(f"/proc/{pid}/ns/user", "/proc/self/ns/user"):  # its map would show the parent's IDs
+            return user["uid"], user["gid"]
         bases = [int(Path(f"/proc/{pid}/{kind}_map").read_text().split()[1]) for kind in ("uid", "gid")]
     except (OSError, IndexError):
         raise Conflict(f"the container's process {pid} has exited: start the container first") from None

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import structlog
 
+from common.host.subids import is_in_user_namespace
 from worker.runtime import selinux
 from worker.runtime.syscalls import open_detached_tmpfs
 
@@ -25,8 +26,8 @@ _log = structlog.get_logger()
 
 @contextmanager
 def open_private_devnull(*, pipe: bool = False) -> Iterator[int]:
-    """Yield a descriptor for a new null device or, with `pipe`, for a pipe at EOF."""
-    fd = _open_eof_pipe() if pipe else _open_null_device()
+    """Yield a descriptor for a new null device or, with `pipe`, for a pipe at EOF. A user namespace cannot create devices."""
+    fd = _open_eof_pipe() if pipe or is_in_user_namespace() else _open_null_device()
     try:
         yield fd
     finally:
@@ -58,6 +59,8 @@ def _tmpfs_root() -> int:
 
 def restore_devnull_owner(device: Path = HOST_DEVNULL) -> None:
     """Give the host's /dev/null back to root. Earlier releases let container users take ownership of it."""
+    if is_in_user_namespace():  # the device belongs to the machine, whose root has no ID here
+        return
     info = device.stat()
     if info.st_rdev == _NULL_DEVICE_NUMBER and (info.st_uid, info.st_gid) != (0, 0):
         os.chown(device, 0, 0)

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from common.errors import InvalidArgument, TooLarge
+from common.host.subids import is_in_user_namespace
 from worker.images.overlay_format import OPAQUE_XATTR
 from worker.images.tar.sparse import is_all_zeroes
 from worker.images.tar.tarformat import BLOCK_DEVICE, CHAR_DEVICE, DIRECTORY, FIFO, FILE, HARD_LINK, SYMLINK, TarEntry
@@ -237,10 +238,21 @@ class TarExtractor:
 
     def _set_metadata(self, file: int, entry: TarEntry) -> None:
         """Set owner, xattrs and mode. The owner comes first because chown clears set-id bits and capabilities."""
-        os.fchown(file, *(self._options.owner or (entry.uid, entry.gid)))
+        self._set_owner(file, entry)
         for name, value in entry.xattrs.items():
             _set_xattr(file, name, value)
         os.fchmod(file, entry.mode)
+
+    def _set_owner(self, file: int | str, entry: TarEntry) -> None:
+        uid, gid = self._options.owner or (entry.uid, entry.gid)
+        try:
+            os.chown(file, uid, gid)
+        except OSError as error:
+            if error.errno != errno.EINVAL or not is_in_user_namespace():
+                raise
+            raise InvalidArgument(
+                f"{entry.name!r} belongs to {uid}:{gid}, which the daemon's user namespace does not map: map more IDs"
+            ) from None
 
     def _create_hard_link(self, parent: int, base: str, entry: TarEntry) -> None:
         parts = split_tar_member_name(entry.link)
@@ -263,6 +275,8 @@ class TarExtractor:
             os.symlink(entry.link, base, dir_fd=parent)
         else:
             reject_whiteout_device(entry)
+            if entry.type != FIFO and is_in_user_namespace():  # it cannot create devices; Docker skips them too
+                return
             os.mknod(base, _SPECIAL_FILE_TYPES[entry.type] | 0o600, os.makedev(entry.major, entry.minor), dir_fd=parent)
         node = os.open(base, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
@@ -276,7 +290,7 @@ class TarExtractor:
         if stat.S_IFMT(status.st_mode) != _SPECIAL_FILE_TYPES.get(entry.type, stat.S_IFLNK) or status.st_nlink != 1:
             raise InvalidArgument(f"{entry.name!r} was replaced while it was being written: try again")
         path = f"/proc/self/fd/{node}"
-        os.chown(path, *(self._options.owner or (entry.uid, entry.gid)))
+        self._set_owner(path, entry)
         if entry.type != SYMLINK:
             os.chmod(path, entry.mode)
         os.utime(path, (entry.mtime, entry.mtime))

@@ -19,7 +19,7 @@ from worker.network.services.vips import VipBalancer
 
 
 def _return_path_facts(resource: CheckedNetworkResource, *, installed: bool) -> Facts:
-    return {resource: "installed" if installed else "missing"} if return_path.is_return_path_supported() else {}
+    return {resource: "installed" if installed else "missing"}
 
 
 @dataclass(eq=False)
@@ -57,6 +57,8 @@ class NftRuleChecks:
             )
 
     def _return_path_checks(self) -> Iterator[NetworkDriftCheck]:
+        if not return_path.is_return_path_supported():
+            return
         for record, path, interface in self.sandboxes.ingress_sandboxes():
             resource = CheckedNetworkResource("", f"the ingress return path of container {record.spec.name}")
             yield NetworkDriftCheck(

@@ -11,6 +11,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 
 from worker.network.kernel.conntrack import TcpEnds
+from worker.network.kernel.socket_buffers import set_receive_buffer, set_send_buffer
 
 PING_ATTEMPTS = 8
 PING_INTERVAL = 0.25  # seconds
@@ -20,8 +21,6 @@ _ICMP_CHECKSUM_OFFSET = 2
 _TCP_CHECKSUM_OFFSET = 16
 _TCP_HEADER = struct.Struct(">HH8xBBH4x")  # ports, length, flags, window
 _TCP_ACK = 0x10
-_SO_SNDBUFFORCE = 32
-_SO_RCVBUFFORCE = 33
 _BUFFER_SIZE = 4 << 20  # bytes; holds the packets of one attempt
 _MAX_READS = 4096  # per attempt, so that a flood cannot hold the thread
 
@@ -35,9 +34,8 @@ def open_ping_socket(version: int, interface: str = "") -> socket.socket:
     try:
         sock.setblocking(False)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, interface.encode())
-        with suppress(PermissionError):  # not allowed in a user namespace
-            sock.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _BUFFER_SIZE)
-            sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_SIZE)
+        set_send_buffer(sock, _BUFFER_SIZE)
+        set_receive_buffer(sock, _BUFFER_SIZE)
     except OSError:
         sock.close()
         raise

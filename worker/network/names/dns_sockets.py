@@ -11,11 +11,12 @@ import socket
 from contextlib import ExitStack
 
 from worker.network.kernel import nft
+from worker.network.kernel.socket_buffers import set_receive_buffer
 from worker.network.names.files import EMBEDDED_DNS_ADDRESS
 
 _TABLE = "shoal_dns"
 _BACKLOG = 64
-_RCVBUFFORCE, _RECEIVE_BUFFER_SIZE = 33, 1 << 19  # receive buffer in bytes, forced past the host's limit
+_RECEIVE_BUFFER_SIZE = 1 << 19  # bytes
 
 
 class DnsSockets:
@@ -30,7 +31,7 @@ class DnsSockets:
         with ExitStack() as undo:
             udp = undo.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
             tcp = undo.enter_context(socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK))
-            udp.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, _RECEIVE_BUFFER_SIZE)
+            set_receive_buffer(udp, _RECEIVE_BUFFER_SIZE)
             udp.bind((EMBEDDED_DNS_ADDRESS, 0))
             tcp.bind((EMBEDDED_DNS_ADDRESS, 0))
             tcp.listen(_BACKLOG)

@@ -14,12 +14,12 @@ from ipaddress import ip_address
 from common.protocol.data_path import SMALL_PACKET_SIZE
 from worker.network.kernel import namespaces, rtnl
 from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.kernel.socket_buffers import set_receive_buffer
 from worker.network.overlay import forwarding
 
 _INTERFACE = "vx-probe"
 _ETHER_TYPE = 0x88B5  # reserved for local experiments
 _PEER_MAC = "02:00:00:00:00:01"
-_SO_RCVBUFFORCE = 33
 _RECEIVE_BUFFER_SIZE = 4 << 20  # bytes; holds the packets of several rounds
 _MAX_NODE_ID_LENGTH = SMALL_PACKET_SIZE
 
@@ -47,8 +47,7 @@ class ProbeDevice:
             device = rtnl.get_link(self._netlink, _INTERFACE)
             assert device
             self._index = device.index
-            with suppress(PermissionError):  # not allowed in a user namespace
-                self._packets.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_SIZE)
+            set_receive_buffer(self._packets, _RECEIVE_BUFFER_SIZE)
             self._packets.bind((_INTERFACE, _ETHER_TYPE))
             self._resources = stack.pop_all()
 

@@ -21,6 +21,7 @@ from typing import Any
 
 from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
+from common.host.subids import is_in_user_namespace
 from worker.images.child import error_response
 from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import syncfs
@@ -46,6 +47,12 @@ PROGRESS_FILE = "applied"  # stored next to the segments; counts the durably app
 _BACKGROUND_NICENESS = 10
 _NORMAL_NICENESS = 0
 _URGENT_NICENESS = -10  # for work that blocks containers
+
+
+def _set_niceness(niceness: int) -> None:
+    """Change this process's priority, except in a user namespace, in which it could never be raised again."""
+    if not is_in_user_namespace():
+        os.setpriority(os.PRIO_PROCESS, 0, niceness)
 
 
 def _scan_volume(job: ScanJob, resources: ExitStack) -> None:
@@ -90,12 +97,12 @@ def _run_pass(session: VolumeScanSession, command: dict[str, Any], niceness: int
 
     def release_volume() -> None:
         _respond({"free": None})
-        os.setpriority(os.PRIO_PROCESS, 0, niceness)
+        _set_niceness(niceness)
         session.segments.backpressure = True
 
     cpu_before = time.process_time()
     is_frozen = command["urgent"]
-    os.setpriority(os.PRIO_PROCESS, 0, _URGENT_NICENESS if is_frozen else niceness)
+    _set_niceness(_URGENT_NICENESS if is_frozen else niceness)
     session.segments.backpressure = not is_frozen
     changes = FilesystemChanges(*command["changes"]) if command.get("changes") else None
     result = session.run_pass(changes, release_volume, is_frozen=is_frozen)
@@ -105,7 +112,7 @@ def _run_pass(session: VolumeScanSession, command: dict[str, Any], niceness: int
 
 def _list_replica(job: ListReplicaJob, resources: ExitStack) -> None:
     """Write the manifest of `folder` to the file `new`, with the fingerprint key `key`."""
-    os.setpriority(os.PRIO_PROCESS, 0, _BACKGROUND_NICENESS)
+    _set_niceness(_BACKGROUND_NICENESS)
     key = bytes.fromhex(job["key"])
     write_file_manifest(Path(job["new"]), key, iter_replica_entries(_open_directory(job["folder"], resources), key))
     _respond({"ok": None})
@@ -151,7 +158,7 @@ _JOBS: dict[str, Callable[[Any, ExitStack], None]] = {
 
 def _run_job(job: ReplicationJob) -> None:
     with ExitStack() as resources:
-        resources.callback(os.setpriority, os.PRIO_PROCESS, 0, os.getpriority(os.PRIO_PROCESS, 0))
+        resources.callback(_set_niceness, os.getpriority(os.PRIO_PROCESS, 0))
         _JOBS[job["do"]](job, resources)
 
 
