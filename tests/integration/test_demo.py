@@ -15,6 +15,7 @@ from examples.demo.failover import ENTRIES, ENTRY_AFTER_FAILOVER, check_entries
 from examples.lab.host import REPO
 from examples.lab.layout import Folder, LabError
 from tests.harness.lab import traces
+from tests.harness.unprivileged import user_session
 
 CLUSTER_DEMO = "examples/demo/run"
 SINGLE_NODE_DEMO = "examples/demo/single"
@@ -76,10 +77,21 @@ def test_missing_entry_fails_the_demo() -> None:
         check_entries("Guestbook, served by manager2\n- first\n", ["first", "second"])
 
 
-def test_single_node_demo_replaces_a_killed_container() -> None:
-    output = run_to_completion(SINGLE_NODE_DEMO)
+@pytest.mark.needs("newuidmap")
+def test_single_node_demo_replaces_a_killed_container_without_root() -> None:
+    with user_session() as session:
+        output = run_to_completion(*session, SINGLE_NODE_DEMO)
     assert output.partition("Kill a container")[2].count("Hello from hello.") == 3
     assert SINGLE_NODE_SUCCESS in output
+
+
+@pytest.mark.needs("newuidmap")
+def test_demo_without_root_names_what_is_missing() -> None:
+    with user_session(has_subordinate_ids=False) as session, running_demo(*session, "make", "demo") as demo:
+        output, _ = demo.communicate(timeout=60)
+    assert demo.returncode != 0
+    (missing,) = (line for line in output.splitlines() if line.startswith("  - "))
+    assert "65536 subordinate IDs" in missing
 
 
 def test_demo_falls_back_to_a_single_node_if_lab_hosts_cannot_boot(tmp_path: Path) -> None:
@@ -92,11 +104,18 @@ def test_demo_falls_back_to_a_single_node_if_lab_hosts_cannot_boot(tmp_path: Pat
     assert "Traceback" not in output
 
 
-@pytest.mark.parametrize(
-    ("script", "step"), [(CLUSTER_DEMO, "Write to the site"), (SINGLE_NODE_DEMO, "Kill a container")]
-)
-def test_ctrl_c_removes_everything_while_containers_run(script: str, step: str) -> None:
-    with running_demo(script) as demo:
+@pytest.mark.needs("newuidmap")
+def test_ctrl_c_removes_a_cluster_that_has_replicated_its_volume_without_root() -> None:
+    with user_session() as session:
+        interrupt_demo(*session, CLUSTER_DEMO, step="Power off")
+
+
+def test_ctrl_c_removes_a_single_node_while_containers_run() -> None:
+    interrupt_demo(SINGLE_NODE_DEMO, step="Kill a container")
+
+
+def interrupt_demo(*command: str, step: str) -> None:
+    with running_demo(*command) as demo:
         read_until(demo, step)
         os.killpg(demo.pid, signal.SIGINT)
         output, _ = demo.communicate(timeout=120)
