@@ -219,6 +219,9 @@ class CollectGarbage(RegistryMessage, frozen=True, kw_only=True):
 
     grace: float
     untagged: bool = False
+    unused_builds: bool = (
+        False  # also the images that deploys pushed and nothing needs, without waiting for their retention
+    )
 
 
 class GarbageCollectionResult(RegistryMessage, frozen=True, kw_only=True):

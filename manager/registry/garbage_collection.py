@@ -25,6 +25,8 @@ def collect_garbage(view: StoreView, request: CollectGarbage) -> tuple[Sequence[
     """
     grace = timedelta(seconds=request.grace)
     unreachable = [*_unreachable_manifests(view, grace)] if request.untagged else []
+    if request.unused_builds:
+        unreachable = [*{manifest.id: manifest for manifest in (*unreachable, *_unused_builds(view))}.values()]
     changes: list[Change] = [*delete_manifests(view, *unreachable)]
     deleted = {manifest.id for manifest in unreachable}
     if grace:
@@ -84,6 +86,16 @@ def delete_manifest_and_blobs(view: StoreView, manifest: RegistryManifest) -> It
 def is_unreferenced(view: StoreView, blob: RegistryBlob, deleted: set[str] | None = None) -> bool:
     """Return whether no manifest in the repository references the blob, ignoring the manifest IDs in `deleted`."""
     return all(manifest.id in (deleted or ()) for manifest in view.find(RegistryManifest, "names", blob.id))
+
+
+def _unused_builds(view: StoreView) -> Iterator[RegistryManifest]:
+    for manifest in view.all(RegistryManifest):
+        if (
+            manifest.collection
+            and not is_files_repository(manifest.repository)
+            and not is_manifest_needed(view, manifest)
+        ):
+            yield manifest
 
 
 def _unreachable_manifests(view: StoreView, grace: timedelta) -> Iterator[RegistryManifest]:

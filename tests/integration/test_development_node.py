@@ -78,6 +78,17 @@ def test_development_node_holds_only_the_ports_that_projects_declare(tmp_path: P
         doctor = shoald.shoal("doctor")
         assert doctor.returncode == 0, doctor.stdout
 
+        def prune_and_list_registry() -> str:
+            pruned = shoald.shoal("system", "prune", "--all", "--force")
+            assert pruned.returncode == 0, pruned.stderr
+            return shoald.shoal("registry", "ls").stdout
+
+        assert "app-web" in prune_and_list_registry()
+        assert shoald.shoal("down", "-f", str(compose_file)).returncode == 0
+        remaining = prune_and_list_registry()
+        assert "app-web" not in remaining
+        assert "copy" in remaining
+
 
 def test_dev_is_refused_while_the_cluster_has_another_node() -> None:
     with daemon() as manager, daemon(beside=manager) as worker:

@@ -7,12 +7,15 @@ from typing import Any
 import click
 
 from cli.api.errors import CliError
+from cli.api.node_info import is_development_node
 from cli.commands.image.rm import print_removed_images
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
+
+_COLLECT_PATH = "/shoal/v1/registry/collect"
 
 
 @click.command(cls=ShoalCommand, examples=["shoal system prune -f", "shoal system prune -af --volumes"])
@@ -31,7 +34,16 @@ def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], 
         report = session.client.post(path, filters=query, all=all_flag)
         reclaimed += report.get("SpaceReclaimed") or 0
         _print_removed(title, report)
+    if everything and not filters and is_development_node(session.client.get("/info")):
+        _prune_registry(session)
     print(f"Total reclaimed space: {format_size(reclaimed)}")
+
+
+def _prune_registry(session: CliSession) -> None:
+    """Delete the registry's copies of the unused images that `up` built. Only a development node has the registry to itself."""
+    report = session.client.post(_COLLECT_PATH, {"grace": 0, "unused_builds": True})
+    if report["manifests"]:
+        print(f"Deleted {report['manifests']} built images from the registry ({format_size(report['size'])})\n")
 
 
 def _prune_requests(

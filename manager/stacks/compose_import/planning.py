@@ -82,6 +82,8 @@ def describe_possible_projects(view: StoreView, prepared: PreparedDeployment) ->
         node = view.get(Node, project.node_id)
         if node and project.is_unreachable and IMPORT_FENCES not in node.description.features:
             yield f"cannot check node {node_name(node)}, which runs an earlier release, for a Docker Compose project"
+    if len(prepared.services) == 1 and not prepared.deployment.project.get("volumes"):
+        return  # unrelated projects often have one service of the same name, and this one declares no data
     for name, services in prepared.deployment.other_projects.items():
         if {*services} == prepared.services.keys() and not _was_imported(view, name):
             yield (

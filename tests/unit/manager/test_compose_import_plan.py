@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.auth import caller
+from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Conflict, Forbidden, ShoalError
 from common.model import Cluster, Deployment, Node, PinnedImage, Service, Volume
@@ -19,7 +20,7 @@ from common.model.compose_import import (
 )
 from common.protocol.compose_import_api import ImportReport, digest_value
 from manager.stacks.compose_import.networks import compare_networks
-from manager.stacks.compose_import.planning import check_nothing_left_behind, plan_import
+from manager.stacks.compose_import.planning import check_nothing_left_behind, describe_possible_projects, plan_import
 from manager.stacks.compose_import.transitions import abandon_import, advance_import
 from manager.stacks.planner import plan_deploy
 from manager.stacks.teardown import plan_stack_removal
@@ -294,3 +295,16 @@ def test_router_that_would_be_closed_stops_the_import():
     assert plan_with("shared").changes
     with pytest.raises(Conflict, match=r"(?s)auth@file.*db.localhost.* 503"):
         plan_with("auth@file")
+
+
+@pytest.mark.parametrize(
+    ("services", "volumes", "is_advised"),
+    [(["web"], {}, False), (["db"], {"data": {}}, True), (["db", "web"], {}, True)],
+)
+def test_project_with_the_same_services_is_suggested_unless_it_is_one_service_without_data(
+    services, volumes, is_advised
+):
+    project = {"services": {name: {"image": name, "deploy": DEPLOY} for name in services}, "volumes": volumes}
+    deployment = Deployment(project=project, import_choice=ASK_ABOUT_IMPORT, other_projects={"shop": services})
+    notes = describe_possible_projects(new_cluster().view, prepare_deployment("blog", deployment))
+    assert any("Docker's project shop" in note for note in notes) == is_advised
