@@ -281,6 +281,7 @@ STACK = {
 
 _COMPOSE = "cli.commands.compose"
 COMPOSE = {
+    "attach": CommandEntry(f"{_COMPOSE}.containers:attach", "Attach the terminal to a running task of a service"),
     "build": CommandEntry(f"{_COMPOSE}.images:build", "Build the images of services"),
     "config": CommandEntry(f"{_COMPOSE}.config:config", "Show the project after merging and interpolation"),
     "cp": CommandEntry(f"{_COMPOSE}.containers:cp", "Copy files between a service and the local filesystem"),

@@ -100,6 +100,7 @@ class ComposeProject(NamedTuple):
     import_choice: str = ASK_ABOUT_IMPORT
     is_followed: bool = False  # the checkout is the cluster's own, of a followed repository
     is_confirmed: bool = False  # differences from the deployed checkout are only reported, as with --yes
+    remove_orphans: bool = False
 
 
 class ProjectLoader:

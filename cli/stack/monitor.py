@@ -25,6 +25,7 @@ from cli.stack.plan import Plan, Step
 from cli.stack.progress import RevisionConvergence, read_progress
 from cli.stack.task_logs import SlowStartLogs
 from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
 
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late
@@ -83,6 +84,7 @@ class DeploymentMonitor:
         }
         self._expected_services = {self._keys[name] for name, step in steps.items() if step["Action"] != "remove"}
         self._updated_services = [self._keys[name] for name, step in steps.items() if step["Action"] == "update"]
+        self._replaced_services = {self._keys[name] for name, step in steps.items() if step.get("Order")}
         self._convergence = {
             self._keys[name]: _follow_step(client.clock, step, max_monitor_period) for name, step in steps.items()
         }
@@ -152,7 +154,7 @@ class DeploymentMonitor:
             pending = {
                 name: health
                 for name, health in states.items()
-                if not health.started or self._convergence[name].has_update_failed
+                if not health.started or self._has_update_failed(name, health)
             }
             self._show_pending_starts(lines, pending)
             self._show_slow_starts(lines)
@@ -168,6 +170,13 @@ class DeploymentMonitor:
         if blocked:
             raise self.describe_failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         _warn_about_failures(states)
+
+    def _has_update_failed(self, name: str, health: ServiceHealth) -> bool:
+        """Return whether the deploy has updated the service to a failing version, even if the managers keep that version."""
+        if self._convergence[name].has_update_failed:
+            return True
+        policy = runtime_policy(self._services[name]["Spec"].get("Labels"))
+        return policy.replaces_despite_failure and name in self._replaced_services and bool(health.failure_reason)
 
     def find_rolled_back_task(self, name: str) -> str:
         """Return the ID of the task whose failure made the managers restore the service's previous version, or ""."""

@@ -86,6 +86,8 @@ def build_deployment(
         "Origin": describe_origin(project),
         "Templates": with_sources(project, sections, templates),
     }
+    if project.remove_orphans:
+        origin["RemoveOrphans"] = True
     only, inactive = [*project.only], [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 

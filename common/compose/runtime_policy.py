@@ -1,7 +1,8 @@
 """Decides, for managers and workers alike, whether a service behaves as under Docker Compose or as under Swarm.
 
 Only `runtime_policy` interprets the label that `shoal up` sets. Workers receive a service's labels with each task, so the result needs
-no place in the assignments. manager/state/policy.py derives the rules for updates from it.
+no place in the assignments. manager/state/policy.py derives the rules for updates from it. On a development node, the manager gives the
+label another value (manager/validation/node_policy.py).
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, READY_TIMEOUT_LABEL, RETAIN
 
 DEFAULT_READY_TIMEOUT = 300  # seconds
 MAX_READY_TIMEOUT = 7 * 24 * 3600  # seconds
+_DEVELOPMENT = "development"  # as the value of COMPOSE_MODE_LABEL
 
 
 class RuntimePolicy(NamedTuple):
@@ -23,18 +25,48 @@ class RuntimePolicy(NamedTuple):
     has_project_names: bool = False  # Compose's container names and labels, and a .localhost route
     runs_unmodified_files: bool = False  # braces are literal, and Docker's socket stands for Shoal's
     is_deployed_with_project: bool = False  # one request declares all services, and its client waits for them
+    replaces_despite_failure: bool = False  # without an update_config, new tasks replace the old ones for good
+    stops_on_interrupt: bool = False  # Ctrl-C in an attached `up`
+    follows_restart_policy_at_boot: bool = False
+    keeps_orphans: bool = False  # a deploy keeps the service if the compose file no longer has it
+    releases_ports_when_stopped: bool = False
 
 
 SWARM_POLICY = RuntimePolicy()
 RETAINING_SWARM_POLICY = RuntimePolicy(retains_data=True)  # see manager/validation/data_retention.py
-COMPOSE_POLICY = RuntimePolicy._make(True for _ in RuntimePolicy._fields)
+COMPOSE_POLICY = RuntimePolicy(
+    guards_updates=True,
+    retains_data=True,
+    keeps_unhealthy_tasks=True,
+    restarts_as_container=True,
+    has_project_names=True,
+    runs_unmodified_files=True,
+    is_deployed_with_project=True,
+)
+DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
+    replaces_despite_failure=True,
+    stops_on_interrupt=True,
+    follows_restart_policy_at_boot=True,
+    keeps_orphans=True,
+    releases_ports_when_stopped=True,
+)
 
 
 def runtime_policy(service_labels: Mapping[str, str] | None) -> RuntimePolicy:
     labels = service_labels or {}
     if COMPOSE_MODE_LABEL in labels:
-        return COMPOSE_POLICY
+        return DEVELOPMENT_POLICY if labels[COMPOSE_MODE_LABEL] == _DEVELOPMENT else COMPOSE_POLICY
     return RETAINING_SWARM_POLICY if RETAINS_DATA_LABEL in labels else SWARM_POLICY
+
+
+def labels_for_node(service_labels: dict[str, str], *, is_development: bool) -> dict[str, str]:
+    """Return the labels with which a `shoal up` service gets the policy for that kind of node. Other services are not affected."""
+    policy = runtime_policy(service_labels)
+    if is_development and policy is COMPOSE_POLICY:
+        return {**service_labels, COMPOSE_MODE_LABEL: _DEVELOPMENT}
+    if not is_development and policy is DEVELOPMENT_POLICY:
+        return {**service_labels, COMPOSE_MODE_LABEL: "true"}
+    return service_labels
 
 
 def labels_for_older_worker(service_labels: dict[str, str]) -> dict[str, str]:

@@ -126,6 +126,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `directory`: the project directory on the client.
     - `project_id`: identifies the compose files in all clones of their Git repository.
     - `keep_orphans`: keep services that were deployed from another directory, because they may belong to another project.
+    - `remove_orphans`: remove services that are not in the project even if their runtime policy keeps them.
     - `origin`: the files that the project was read from, which clients compare before the next deploy.
     - `source`: the commit of the project's checkout, if it has one.
     - `build_attempt`: the attempt of a followed stack's build that sends this deployment.
@@ -159,6 +160,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     directory: str = ""
     project_id: str = ""
     keep_orphans: bool = False
+    remove_orphans: bool = False
     origin: ProjectOrigin | None = None
     source: RevisionSource | None = None
     build_attempt: str = ""

@@ -47,6 +47,7 @@ from manager.stacks.moved_tags import UnconfirmedTags
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
 from manager.stacks.plan import DeployPlan, DeployRejected
+from manager.stacks.orphans import keep_orphaned_services
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.ports import check_port_conflicts
 from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths
@@ -173,7 +174,8 @@ class StacksApi(Endpoints):
                 return plan_import(
                     view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=previews_import
                 )
-            planned = plan_deploy(view, prepared._replace(deployment=deployment), self._context.vault)
+            complete = keep_orphaned_services(view, prepared._replace(deployment=deployment))
+            planned = plan_deploy(view, complete, self._context.vault)
             planned = with_following_note(view, planned, "deploy", "push the same files")
             if deployment.origin is None:
                 recording = record_shared_scope(view, name, self._context.vault)

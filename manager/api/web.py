@@ -20,6 +20,7 @@ from manager.findings.verdict import ServiceAssessor
 from manager.state.health import assess_health
 from manager.state.problems import CERTIFICATE, exposed_port
 from manager.state.served_routes import served_web_routes
+from manager.state.released_ports import has_released_ports
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/web"
@@ -93,7 +94,11 @@ def _has_yielded_port(view: StoreView, route: WebRoute) -> bool:
     """Return whether a service publishes the port of a `localhost` route. This is known before the nodes report it."""
     if not is_localhost_name(route.host):
         return False
-    return all(view.find(Service, "port", f"{port}/tcp") for port in _proxy_ports(view, route))
+    return all(_is_held_by_service(view, f"{port}/tcp") for port in _proxy_ports(view, route))
+
+
+def _is_held_by_service(view: StoreView, port: str) -> bool:
+    return not all(has_released_ports(view, service) for service in view.find(Service, "port", port))
 
 
 def _route_url(view: StoreView, route: WebRoute) -> str:

@@ -19,6 +19,7 @@ from manager.loops.globals import GlobalServiceLoop
 from manager.loops.jobs import JobLoop
 from manager.loops.key_rotation import KeyRotationLoop
 from manager.loops.manifest_gc import ManifestGarbageCollector
+from manager.loops.node_policy import NodePolicyLoop
 from manager.loops.node_waits import NodeWaitLoop
 from manager.loops.one_offs import OneOffGarbageCollector
 from manager.loops.ordered_stop import OrderedStopLoop
@@ -59,6 +60,7 @@ def create_control_loops(
     usage = NodeLoadCache()
     return [
         ClockRepairLoop(),
+        NodePolicyLoop(),
         SlotPinLoop(),
         SlotVolumeMoveLoop(),
         NodeWaitLoop(),

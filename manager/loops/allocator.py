@@ -26,7 +26,7 @@ from manager.scheduling.allocator.services import (
     is_endpoint_allocated,
     service_overlay_networks,
 )
-from manager.state.slots import should_task_run
+from manager.state.slots import EXITED_STATES, should_task_run
 from manager.state.specs import task_template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -59,7 +59,9 @@ class NetworkAllocationLoop:
         subject, after = change.object, change.after
         match subject:
             case Task():
-                return _task_keys(change)
+                return (*_keys_if_task_finished(change), *_task_keys(change))
+            case Service() if _has_freed_ports(change):
+                return (f"service:{subject.id}", "waiting", "tasks")
             case Service():
                 return (f"service:{subject.id}", *_node_keys(change), "tasks") if after else ("waiting", "tasks")
             case Network():
@@ -127,6 +129,21 @@ def _task_keys(change: ObjectChange) -> tuple[str, ...]:
     freed = after is None or after.status.state.terminal
     held = bool(before.networks_attachments) and not before.status.state.terminal
     return ("waiting", "nodes", "tasks") if freed and held else ()
+
+
+def _keys_if_task_finished(change: ObjectChange) -> tuple[str, ...]:
+    """Return the key of the task's service, which may release its ports (manager/state/released_ports.py)."""
+    _, task = change.as_tasks()
+    if task is None or not task.service_id or task.status.state not in EXITED_STATES:
+        return ()
+    return (f"service:{task.service_id}",)
+
+
+def _has_freed_ports(change: ObjectChange) -> bool:
+    before, after = change.before, change.after
+    if not isinstance(before, Service) or not isinstance(after, Service):
+        return False
+    return bool(before.endpoint.ports) and not after.endpoint.ports
 
 
 def _node_keys(change: ObjectChange) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
+from common.reasons import Reason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.handover import has_temporary_address
 from manager.loops.node_waits import find_node_wait_reason
@@ -119,7 +120,9 @@ class TaskRestartLoop(TaskCreatingLoop):
             yield from self._keep_serving(view, service, draining, needs_successor=not alive and not to_replace)
         yield from map(shut_down_task, to_replace)
         is_vacated = to_replace and not alive and not draining
-        if is_vacated and (successor := self._create_successor(view, service, to_replace[-1])):
+        if is_vacated and _stays_stopped_after_boot(service, to_replace[-1]):
+            yield PutObject(replace(service, stopped=True))
+        elif is_vacated and (successor := self._create_successor(view, service, to_replace[-1])):
             yield PutObject(successor)
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
@@ -172,6 +175,15 @@ class TaskRestartLoop(TaskCreatingLoop):
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
         return _inherit_restart_history(service, task, successor) if exited else successor
+
+
+def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
+    """Return whether the task has ended with its host, and its service starts at boot only with a restart policy."""
+    if is_job(service) or not runtime_policy(service.spec.labels).follows_restart_policy_at_boot:
+        return False
+    was_shut_down = task.status.state is TaskState.SHUTDOWN and not task.status.err  # fencing reports an error
+    has_lost_power = task.status.reason == Reason.NODE_FAILED
+    return (was_shut_down or has_lost_power) and restart_policy(service).condition == "none"
 
 
 def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> bool:

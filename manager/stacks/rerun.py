@@ -6,11 +6,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from common.errors import Conflict, InvalidArgument
 from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.restart_backoff import is_task_start_held
 from manager.loops.stopped import disregard_finished_task
 from manager.state.dependencies import is_replacing_tasks
+from manager.state.released_ports import has_released_ports
 from manager.state.slots import (
     NOT_UNBLOCKED,
     IdGenerator,
@@ -26,19 +28,29 @@ from manager.state.slots import (
 from manager.state.task_counts import keeps_failing, tasks_in_phase
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
+from manager.validation.references import check_published_ports
 from manager.validation.slot_pins import check_host_paths_located
 
 
 def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequence[PutObject]:
     """Return the changes that start a stopped service or rerun its finished tasks. New tasks wait for the service's dependencies.
 
-    Raises Conflict if the node with its data is unknown.
+    Raises Conflict if the node with its data is unknown, or if another service has taken a port that it had released.
     """
+    if has_released_ports(view, service):
+        _check_ports_free(view, service)
     if service.stopped:
         check_host_paths_located(view, service, service.spec)
         return (PutObject(replace(_with_dependency_wait(service), stopped=False)),)
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()
+
+
+def _check_ports_free(view: StoreView, service: Service) -> None:
+    try:
+        check_published_ports(view, service.spec, service.id)
+    except InvalidArgument as error:
+        raise Conflict(f"cannot start service {service.spec.name}: {error.message}", *error.objects) from None
 
 
 def finished_tasks(view: StoreView, service: Service) -> list[Task]:

@@ -32,11 +32,18 @@ def choose_update_order(spec: ServiceSpec) -> UpdateOrder:
         return UpdateOrder(STOP_FIRST, "it has an anonymous volume")
     if spec.update_config:
         return UpdateOrder(spec.update_config.order or STOP_FIRST, "its update_config decides")
+    if replaces_despite_failure(spec):
+        return UpdateOrder(STOP_FIRST, "the node is for development")
     if not is_exposed(spec):
         return UpdateOrder(STOP_FIRST, "it has no route or published port")
     if obstacle := find_overlap_obstacle(spec):
         return UpdateOrder(STOP_FIRST, obstacle)
     return UpdateOrder(START_FIRST, "it has a route or published port")
+
+
+def replaces_despite_failure(spec: ServiceSpec) -> bool:
+    """Return whether an update replaces all tasks together and keeps no version to fall back to, as Compose does."""
+    return spec.update_config is None and runtime_policy(spec.labels).replaces_despite_failure
 
 
 def requests_guarded_overlap(spec: ServiceSpec) -> bool:
@@ -87,6 +94,8 @@ def _resolve_update(spec: ServiceSpec) -> UpdatePolicy:
     if spec.update_config:
         has_trial = requests_guarded_overlap(spec) and spec.canary is None
         return replace(_configured_policy(spec.update_config), order=order, has_trial=has_trial)
+    if replaces_despite_failure(spec):
+        return UpdatePolicy(order=order, parallelism=0, failure_action="continue")
     if runtime_policy(spec.labels).guards_updates:
         return UpdatePolicy(order=order, failure_action="rollback", has_trial=True)
     return UpdatePolicy(order=order)
@@ -109,7 +118,7 @@ def active_update_policy(service: Service) -> UpdatePolicy:
         return replace(chosen, failure_action="rollback")
     if is_rolling_back(service):
         return policy.rollback
-    if service.fallback is not None:
+    if service.fallback is not None or replaces_despite_failure(service.spec):
         return policy.update
     if policy.update.is_configured:
         return replace(policy.update, has_trial=False)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from common.model import Node, PortConfig, Service
 from common.protocol.used_ports import REGISTRY_OWNER, is_port_owner_a_container
 from manager.state.lookup import node_name
+from manager.state.released_ports import has_released_ports
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 
@@ -37,12 +38,12 @@ def _suggest_remedy(holder: str) -> str:
 def find_port_conflicts(
     view: StoreView, ports: Iterable[PortConfig], holders: Mapping[str, str]
 ) -> Iterator[tuple[str, str]]:
-    """Yield (port, holder) for each ingress port that is in use on this node and that no service has published yet."""
+    """Yield (port, holder) for each ingress port that is in use on this node and that no service holds."""
     for port in ports:
         if (
             port.publish_mode == "ingress"
             and (key := port_key(port)) in holders
-            and not view.find(Service, "port", key)
+            and all(has_released_ports(view, service) for service in view.find(Service, "port", key))
         ):
             yield key, holders[key]
 

@@ -21,7 +21,7 @@ from common.text.listening_ports import MAX_LISTED_PORTS
 from manager.state.canary import IN_PROGRESS_MESSAGE, is_update_paused, with_canary_state
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.health import STABLE_UPTIME
-from manager.state.policy import service_policy
+from manager.state.policy import replaces_despite_failure, service_policy
 from manager.state.progress_lookup import is_marked_stable
 from manager.state.slots import awaits_dependencies, desired_replicas, is_job, is_on_lost_node, should_task_run
 from manager.state.specs import (
@@ -141,7 +141,7 @@ def _runs_current_version(view: StoreView, service: Service) -> bool:
 
 def _with_fallback(view: StoreView, before: Service, after: Service) -> Service:
     """Return the updated service `after` with the version that it falls back to, if there is one that works."""
-    if not service_policy(after).tracks_stable_version or is_job(after):
+    if not service_policy(after).tracks_stable_version or is_job(after) or replaces_despite_failure(after.spec):
         return replace(after, fallback=None)
 
     if before.fallback and before.fallback.spec_version == after.spec_version.index:
@@ -169,6 +169,8 @@ def with_inherited_fallback(view: StoreView, created: Service, spec: ServiceSpec
 def needs_new_tasks_to_verify(view: StoreView, service: Service, spec: ServiceSpec) -> bool:
     """Return whether `spec` sends a working service's traffic to another port, which must be tried like any new version."""
     if not runtime_policy(spec.labels).guards_updates or is_job(service) or service.canary_state or service.fallback:
+        return False
+    if replaces_despite_failure(spec):
         return False
     return changes_target_port(service.spec, spec) and describe_working_version(view, service) is not None
 

@@ -50,6 +50,7 @@ from manager.validation.confinement import (
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
+from manager.validation.node_policy import with_node_policy
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
 from manager.validation.references import (
     check_image_restorable,
@@ -80,6 +81,7 @@ def _admit_spec(
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
     spec = normalize_spec(view, spec, old)
+    spec = with_node_policy(view, spec)
     spec = with_retained_data(view, spec, current, identity)
     spec = with_imported_middlewares(visible, spec, planned, users=view.all(User))
 
@@ -193,6 +195,12 @@ def restore_data_retention(view: StoreView, service: Service) -> Service:
     if runtime_policy(service.spec.labels).retains_data or not has_stored_pin(view, service.spec):
         return service
     return replace(service, spec=with_retention_label(service.spec))
+
+
+def refresh_node_policy(view: StoreView, service: Service) -> Service:
+    """Return the service with the runtime policy of its node, or `service` itself if it has that. This is not an update."""
+    spec = with_node_policy(view, service.spec)
+    return service if spec is service.spec else with_policy(replace(service, spec=spec))
 
 
 def readmit_service(view: StoreView, service: Service) -> Service:

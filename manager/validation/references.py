@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument, NotFound
 from common.model import (
     Cluster,
@@ -32,6 +33,7 @@ from common.text.image_reference import parse_reference
 from common.web.service_routes import route_secret_and_config_ids
 from manager.registry.queries import repository_exists
 from manager.state.lookup import find_object, node_name, redact_if_hidden
+from manager.state.released_ports import has_released_ports
 from manager.store.base import StoreView
 from manager.store.indices import (
     claimed_ports,
@@ -260,11 +262,15 @@ def _check_reserved_ports(view: StoreView, requested: Mapping[str, str]) -> None
 def _check_ports_of_other_services(view: StoreView, requested: Mapping[str, str], service_id: str) -> None:
     """Allow two services to share a port only in host mode. `requested` holds each port's publish mode."""
     others = [other for key in requested for other in view.find(Service, "port", key) if other.id != service_id]
-    for service, port in ((other, port) for other in others for port in ports_of_service(other)):
+    holders = [other for other in others if not has_released_ports(view, other)]
+    for service, port in ((other, port) for other in holders for port in ports_of_service(other)):
         mode = requested.get(port_key(port))
         if mode is None or (mode == "host" and port.publish_mode == "host"):
             continue
         usage = "an ingress port" if port.publish_mode == "ingress" else "a host-published port"
         owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({service.id})")
         text = f"port '{port.published_port}' is already in use by {owner} as {usage}"
+        if runtime_policy(service.spec.labels).releases_ports_when_stopped:
+            name = redact_if_hidden(view, service, f"it with `shoal stop {service.spec.name}`")
+            text += f": stop {name}, or publish another port"
         raise InvalidArgument(text, ("service", service.id))

@@ -1,4 +1,4 @@
-"""Implements `shoal compose ps`, `exec` and `cp`."""
+"""Implements `shoal compose ps`, `exec`, `attach` and `cp`."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 import click
 
 from cli.api.errors import CliError, SilentExit
+from cli.commands.container.attach import attach_options, attach_to_container
 from cli.commands.container.cp import copy_files, copy_options
 from cli.commands.container.exec import ExecFlags, create_exec, exec_options, exec_request_body, start_exec
 from cli.commands.container.ls import (
@@ -175,6 +176,18 @@ def execute(session: CliSession, /, service: str, index: int, **_: object) -> No
     request = exec_request_body(ctx, read_options(ExecFlags, ctx.params)._replace(tty=tty))
     exec_id = create_exec(session.client, _find_containers(session, service, index)[0], request)
     raise SilentExit(start_exec(session.client, exec_id, request))
+
+
+@click.command(cls=ShoalCommand, usage="SERVICE", examples=["shoal compose attach web"])
+@attach_options
+@index_option
+@name_argument("SERVICE", "service")
+@click.pass_obj
+def attach(session: CliSession, detach_keys: str, no_stdin: bool, sig_proxy: bool, index: int, service: str) -> None:
+    """To type into a debugger, set `stdin_open: true` and `tty: true` on the service."""
+    container = _find_containers(session, service, index)[0]
+    code = attach_to_container(session.client, container, detach_keys, no_stdin=no_stdin, sig_proxy=sig_proxy)
+    raise SilentExit(code)
 
 
 @click.command(

@@ -63,7 +63,9 @@ def create(
     if build and no_build:
         raise CliError("--build and --no-build are mutually exclusive")
     project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
-    project = project._replace(keep_orphans=project.keep_orphans and not remove_orphans, is_confirmed=yes)
+    project = project._replace(is_confirmed=yes)
+    if remove_orphans:
+        project = project._replace(keep_orphans=False, remove_orphans=True)
     if pull:
         project = override_pull_policy(project, pull)
     node = DeployTargetNode(session.client)

@@ -32,6 +32,7 @@ from cli.stack.compose_import import (
 )
 from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.failure_report import format_failure_report
+from cli.stack.interrupt import find_services_to_stop, stop_interrupted_services
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
 from cli.stack.moved_tags import deploy_confirming_moved_tags
@@ -145,8 +146,8 @@ class _Deployed(NamedTuple):
 def up(session: CliSession, /, **given: Any) -> None:
     """Builds the images, pushes them to the cluster's registry, deploys the stack and follows its logs.
 
-    Anything that is no longer in the file is removed. Ctrl-C leaves the stack running. If you name services, only they and their
-    dependencies are changed.
+    Anything that is no longer in the file is removed. Ctrl-C leaves the stack running. On a development node, orphans stay and
+    Ctrl-C stops the services. If you name services, only they and their dependencies are changed.
     """
     options = read_options(UpOptions, given)
     options.reject_conflicts()
@@ -195,7 +196,7 @@ def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOpt
     """Return the project as the options modify it. Raises CliError if --exit-code-from names none of its services."""
     project = project._replace(import_choice=options.import_choice, is_confirmed=options.yes or options.dry_run)
     if options.remove_orphans:
-        project = project._replace(keep_orphans=False)
+        project = project._replace(keep_orphans=False, remove_orphans=True)
     if options.no_deps and options.names:
         project = select_without_dependencies(client, project, options.names)
     if options.pull:
@@ -278,7 +279,7 @@ def _run_in_foreground(
             _wait_until_converged(client, deployed, options)
     except KeyboardInterrupt:
         deployed.lines.finish()
-        _handle_interrupt(client, deployed.project, remove=options.rm)
+        _handle_interrupt(client, deployed, options)
         raise SilentExit(EXIT_INTERRUPTED) from None
 
 
@@ -307,9 +308,12 @@ def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> Non
     print_service_addresses(deployed.node, project.name, _selected_services(project), include_empty=include_empty)
 
 
-def _handle_interrupt(client: DaemonClient, project: ComposeProject, *, remove: bool) -> None:
-    if remove:
+def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
+    project = deployed.project
+    if options.rm:
         remove_stack(client, project.name, scope=_removal_scope(project))
+    elif options.follows_logs and (services := find_services_to_stop(client, deployed.plan)):
+        stop_interrupted_services(client, project.name, services)
     else:
         echo(f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True)
 

@@ -8,9 +8,11 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from common.compose.names import STACK_LABEL
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Endpoint, EndpointSpec, Network, PortConfig, Service, VirtualIP
 from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.state.released_ports import find_port_rivals, has_released_ports
 from manager.state.specs import uses_ingress
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, ports_of_service
@@ -48,11 +50,15 @@ class AddressAllocatorCache:
 
     def taken_ports(self, service: Service) -> set[tuple[str, int]]:
         """Return the protocol and number of each ingress port that another service holds."""
-        stored, own = self._stored.ingress_ports, _count_ingress_ports(ports_of_service(service))
+        stored = self._stored.ingress_ports
+        own = _count_ingress_ports(_held_ports(service))
         return ({*stored} - {port for port, count in own.items() if stored[port] == count}) | self._new_ports
 
     def reserve_ports(self, ports: Iterable[PortConfig]) -> None:
         self._new_ports.update(_count_ingress_ports(claimed_ports(ports)))
+
+    def has_reserved(self, port: PortConfig) -> bool:
+        return (port.protocol, port.published_port) in self._new_ports
 
     def for_network(self, id: str) -> AddressAllocator | None:
         """Return the network's allocator, or None if the network is deleted or has no subnet yet."""
@@ -102,6 +108,10 @@ def allocate_endpoint(view: StoreView, service: Service, networks: AddressAlloca
         old.get(network.id) or VirtualIP(network_id=network.id, addr=networks.allocate(network.id)[0])
         for network in (service_overlay_networks(view, service) if spec.mode != "dnsrr" else ())
     ]
+    if has_released_ports(view, service):
+        return Endpoint(spec=spec, virtual_ips=vips)
+    if _lacks_ports(service.endpoint):
+        _check_ports_reclaimable(view, service, networks)
     ports = _allocate_ports(networks, service, spec)
     networks.reserve_ports(ports)
     return Endpoint(spec=spec, ports=ports, virtual_ips=vips)
@@ -114,12 +124,33 @@ def is_endpoint_allocated(view: StoreView, service: Service) -> bool:
         if _endpoint_spec(service).mode != "dnsrr"
         else set()
     )
-    return service.endpoint.spec == _endpoint_spec(service) and actual == desired
+    if service.endpoint.spec != _endpoint_spec(service) or actual != desired:
+        return False
+    return not _endpoint_spec(service).ports or _lacks_ports(service.endpoint) == has_released_ports(view, service)
+
+
+def _lacks_ports(endpoint: Endpoint) -> bool:
+    """Return whether the endpoint was allocated while its service had released its ports."""
+    return bool(endpoint.spec and endpoint.spec.ports) and not endpoint.ports
+
+
+def _check_ports_reclaimable(view: StoreView, service: Service, networks: AddressAllocatorCache) -> None:
+    """Raise Conflict if a released port was taken. The API checks that too, but a control loop can also start a service."""
+    for port, rival in find_port_rivals(view, service):
+        if rival.endpoint.ports or networks.has_reserved(port):
+            holder = "another service"
+            if rival.spec.labels.get(STACK_LABEL) == service.spec.labels.get(STACK_LABEL):
+                holder = f"service {rival.spec.name}"  # the users of this stack may not be allowed to see others
+            raise Conflict(f"port {port.published_port} is in use by {holder}: stop it, or publish another port")
 
 
 def all_published_ports(view: StoreView) -> Iterable[tuple[Service, PortConfig]]:
     for service in view.all(Service):
-        yield from ((service, port) for port in ports_of_service(service))
+        yield from ((service, port) for port in _held_ports(service))
+
+
+def _held_ports(service: Service) -> Iterable[PortConfig]:
+    return () if _lacks_ports(service.endpoint) else ports_of_service(service)
 
 
 def _count_ingress_ports(ports: Iterable[PortConfig]) -> Counter[tuple[str, int]]:

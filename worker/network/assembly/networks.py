@@ -106,7 +106,9 @@ class LocalNetworkManager:
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
         keeper = ListenerKeeper(settings.state / "network" / "port-listeners.pid")
         self._ports_left_free: set[int] = set()
-        self._ports = HostPortReservations(self._describe_port_owner, self._yield_port, keeper)
+        self._ports = HostPortReservations(
+            self._describe_port_owner, self._yield_port, keeper, relays_tcp_loopback=settings.dev
+        )
         self._publisher = PortPublisher(self._firewall, self._ports, self._threads)
         etc = ContainerEtcFiles(settings, self._records)
         self._vips = VipBalancer(self._threads)

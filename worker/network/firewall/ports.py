@@ -15,7 +15,7 @@ from ipaddress import ip_address
 from common.errors import Forbidden, InvalidArgument, ShoalError, Unsupported
 from common.text.addresses import bracket_ipv6
 from worker.network.base import PortMapping
-from worker.network.firewall.loopback import UdpLoopbackRelay
+from worker.network.firewall.loopback import TcpLoopbackRelay, UdpLoopbackRelay
 from worker.network.firewall.port_listeners import ListenerKeeper, is_listening, listen_without_accepting
 
 _SOCKET_TYPES = {
@@ -33,17 +33,23 @@ class HostPortReservations:
     """Tracks the ports that this daemon publishes and the sockets that reserve them.
 
     `describe_owner` returns a port's owner, such as "container web", or "" if unknown. `yield_port` makes the daemon's own listener
-    release a port and returns whether it did.
+    release a port and returns whether it did. With `relays_tcp_loopback`, TCP ports accept connections on [::1] too.
     """
 
     def __init__(
-        self, describe_owner: Callable[[str, int], str], yield_port: Callable[[str, int], bool], keeper: ListenerKeeper
+        self,
+        describe_owner: Callable[[str, int], str],
+        yield_port: Callable[[str, int], bool],
+        keeper: ListenerKeeper,
+        *,
+        relays_tcp_loopback: bool = False,
     ) -> None:
+        self._relays_tcp_loopback = relays_tcp_loopback
         self._keeper = keeper
         self._describe_owner = describe_owner
         self._yield_port = yield_port
         self._reservations: dict[tuple[str, str, int], socket.socket | None] = {}
-        self._loopbacks: dict[int, UdpLoopbackRelay] = {}  # by UDP port
+        self._loopbacks: dict[tuple[str, int], TcpLoopbackRelay | UdpLoopbackRelay] = {}  # by protocol and port
         self._blocked: set[tuple[str, int]] = set()
         self._inherited: dict[tuple[str, str, int], socket.socket] = {}  # from the previous daemon, not yet reserved
 
@@ -104,10 +110,16 @@ class HostPortReservations:
         if holder and protocol == "tcp" and holder.family == socket.AF_INET:
             listen_without_accepting(holder)
         self._reservations[protocol, address, port] = holder
-        if holder and (protocol, address) == ("udp", WILDCARD_ADDRESSES[6]):
-            with suppress(OSError):  # IPv6 is disabled on the loopback interface
-                self._loopbacks[port] = UdpLoopbackRelay(holder, port)
+        if holder and address == WILDCARD_ADDRESSES[6]:
+            self._relay_loopback(protocol, holder, port)
         return port
+
+    def _relay_loopback(self, protocol: str, holder: socket.socket, port: int) -> None:
+        with suppress(OSError):  # IPv6 is disabled on the loopback interface
+            if protocol == "udp":
+                self._loopbacks[protocol, port] = UdpLoopbackRelay(holder, port)
+            elif protocol == "tcp" and self._relays_tcp_loopback and self._is_reserved("tcp", "127.0.0.1", port):
+                self._loopbacks[protocol, port] = TcpLoopbackRelay(holder, port)
 
     def try_reserve(self, protocol: str, addresses: Iterable[str], port: int) -> bool:
         try:
@@ -155,8 +167,8 @@ class HostPortReservations:
             holder = self._reservations.pop((protocol, address, port), None)
             if holder:
                 holder.close()
-            if (protocol, address) == ("udp", WILDCARD_ADDRESSES[6]) and port in self._loopbacks:
-                self._loopbacks.pop(port).close()
+            if address == WILDCARD_ADDRESSES[6] and (protocol, port) in self._loopbacks:
+                self._loopbacks.pop((protocol, port)).close()
 
     def close(self) -> None:
         for loopback in self._loopbacks.values():

@@ -76,7 +76,7 @@ class PortRelayListener:
                         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
                     await self._send_header_and_copy(client, backend)
             except OSError:
-                _reset_on_close(client)
+                reset_on_close(client)
 
     async def _send_header_and_copy(self, client: socket.socket, backend: socket.socket) -> None:
         header = build_proxy_protocol_header(
@@ -86,8 +86,8 @@ class PortRelayListener:
             await asyncio.get_running_loop().sock_sendall(backend, header)
             await copy_bidirectional(client, backend)
         except* OSError:
-            _reset_on_close(client)
-            _reset_on_close(backend)
+            reset_on_close(client)
+            reset_on_close(backend)
 
     async def _connect(self) -> socket.socket:
         """Connect to the next available backend, round-robin. Raises OSError if none accepts."""
@@ -140,7 +140,7 @@ def _strip_zone(address: tuple[str, int]) -> tuple[str, int]:
     return address[0].partition("%")[0], address[1]
 
 
-def _reset_on_close(sock: socket.socket) -> None:
+def reset_on_close(sock: socket.socket) -> None:
     with suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER_RESET)
 

@@ -1,0 +1,221 @@
+"""Tests the runtime policy of a development node, and what happens to deployed stacks when a node's `dev` setting changes."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.runtime_policy import COMPOSE_POLICY, DEVELOPMENT_POLICY, SWARM_POLICY, runtime_policy
+from common.errors import Conflict
+from common.model import Deployment, Service, Task, TaskState
+from common.model.stack import ProjectOrigin
+from common.reasons import Reason
+from manager.stacks.orphans import keep_orphaned_services
+from manager.stacks.plan import DeployPlan, DeployRejected
+from manager.stacks.planner import plan_deploy
+from manager.stacks.rerun import start_service
+from manager.stacks.revisions import deployment_from_revision, find_stack
+from manager.stacks.translate import prepare_deployment
+from manager.state.specs import task_spec
+from manager.store.base import PutObject
+from manager.validation.admission import admit_forced_restart
+from tests.simulation.cluster import Simulation
+from tests.simulation.test_shutdown import edit_node
+from tests.simulation.test_stacks import VAULT, live_task_ids
+
+PORT = {"ports": ["8000:80"]}
+
+
+class Laptop(Simulation):
+    """Simulates one node, on which the image "broken" crashes."""
+
+    def __init__(self, *, dev: bool = True) -> None:
+        super().__init__()
+        self.fails = lambda task: self.image_of(task) == "broken"
+        self.add_node("laptop")
+        self.set_dev(dev)
+
+    def set_dev(self, dev: bool) -> None:
+        edit_node(self, "laptop", "description", is_development=dev)
+        self.advance(60)
+
+    def up(self, stack: str, services: dict[str, Any], **fields: Any) -> DeployPlan:
+        deployment = Deployment(project={"services": services}, origin=ProjectOrigin(directory="/src"), **fields)
+        prepared = keep_orphaned_services(self.view, prepare_deployment(stack, deployment))
+        planned = plan_deploy(self.view, prepared, VAULT, ids=self.new_id)
+        self.commit(*planned.changes)
+        self.advance(30)
+        return planned.plan
+
+    def named(self, name: str) -> Service:
+        (found,) = self.view.find(Service, "name", name)
+        return found
+
+    def image_of(self, task: Task) -> str:
+        return task_spec(self.view, task).container_spec.image.removesuffix(":latest")
+
+    def running_images(self, name: str) -> list[str]:
+        return [self.image_of(task) for task in self.running(self.named(name).id)]
+
+    def ports(self, name: str) -> list[int]:
+        return [port.published_port for port in self.named(name).endpoint.ports]
+
+    def stop(self, name: str) -> None:
+        self.commit(PutObject(replace(self.named(name), stopped=True)))
+        self.advance(5)
+
+    def start(self, name: str) -> None:
+        self.commit(*start_service(self.view, self.named(name), self.new_id))
+        self.advance(30)
+
+    def reboot(self, state: TaskState = TaskState.SHUTDOWN, reason: str = "") -> None:
+        running = [task for task in self.view.all(Task) if task.status.state is TaskState.RUNNING]
+        ended = [replace(task, status=replace(task.status, state=state).with_reason(reason)) for task in running]
+        self.commit(*map(PutObject, ended))
+        self.advance(30)
+
+
+def service(image: str = "good", restart: str = "none", deploy: dict[str, Any] = {}, **keys: Any) -> dict[str, Any]:
+    common = {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": restart}}
+    return {"image": image, "deploy": common | deploy, **keys}
+
+
+@pytest.mark.parametrize("restart", ["none", "any"])
+def test_crashing_code_replaces_all_replicas_and_fails_the_deploy(restart: str) -> None:
+    laptop = Laptop()
+    for image in ("good", "broken"):
+        laptop.up("app", {"web": service(image, restart, {"replicas": 3}, **PORT)})
+    assert laptop.running_images("app_web") == []
+    assert laptop.named("app_web").update_status.state == "completed"
+    assert find_stack(laptop.view, "app").current_revision.status == "failed"
+
+    laptop.up("app", {"web": service("fixed", restart, {"replicas": 3}, **PORT)})
+    assert laptop.running_images("app_web") == ["fixed"] * 3
+    assert laptop.ports("app_web") == [8000]
+
+
+@pytest.mark.parametrize(("dev", "deploy"), [(False, {}), (True, {"update_config": {"failure_action": "rollback"}})])
+def test_crashing_code_is_rolled_back_in_production_or_on_request(dev: bool, deploy: dict[str, Any]) -> None:
+    laptop = Laptop(dev=dev)
+    for image in ("good", "broken"):
+        laptop.up("app", {"web": service(image, deploy=deploy, **PORT)})
+    assert laptop.running_images("app_web") == ["good"]
+
+
+@pytest.mark.parametrize(("state", "reason"), [(TaskState.SHUTDOWN, ""), (TaskState.FAILED, Reason.NODE_FAILED)])
+def test_boot_starts_only_services_with_a_restart_policy(state: TaskState, reason: str) -> None:
+    laptop = Laptop()
+    project = {"web": service(deploy={"replicas": 2}, **PORT), "tool": service(restart="any")}
+    laptop.up("app", project)
+    laptop.reboot(state, reason)
+    assert {*live_task_ids(laptop)} == {"app_tool"}
+    assert laptop.named("app_web").stopped
+    assert laptop.ports("app_web") == []
+
+    laptop.up("app", project)
+    assert laptop.running_images("app_web") == ["good"] * 2
+
+
+def test_orphan_keeps_its_task_until_it_is_removed_on_request() -> None:
+    laptop = Laptop()
+    feature = {"web": service(), "db": service(volumes=["/data"])}
+    laptop.up("app", feature)
+    tasks = live_task_ids(laptop)
+    assert "not in the compose file: db" in "".join(laptop.up("app", {"web": service()}).notes)
+    assert not laptop.up("app", feature).changed
+    assert live_task_ids(laptop) == tasks
+
+    laptop.up("app", {"web": service()}, remove_orphans=True)
+    assert {*live_task_ids(laptop)} == {"app_web"}
+
+
+def test_projects_take_turns_on_a_port() -> None:
+    laptop = Laptop()
+    laptop.up("one", {"web": service(**PORT)})
+    with pytest.raises(DeployRejected, match="stop it with `shoal stop one_web`"):
+        laptop.up("two", {"web": service(**PORT)})
+
+    laptop.stop("one_web")
+    laptop.up("two", {"web": service(**PORT)})
+    assert (laptop.ports("one_web"), laptop.ports("two_web")) == ([], [8000])
+    with pytest.raises(Conflict, match=r"cannot start service one_web: port '8000' .* service 'two_web'"):
+        laptop.start("one_web")
+
+    laptop.stop("two_web")
+    laptop.start("one_web")
+    assert (laptop.ports("one_web"), laptop.ports("two_web")) == ([8000], [])
+
+
+def test_exited_service_releases_its_port_and_a_forced_restart_waits_for_it() -> None:
+    laptop = Laptop()
+    laptop.up("one", {"web": service("broken", **PORT)})
+    laptop.up("two", {"web": service(**PORT)})
+    with pytest.raises(Conflict, match="two_web"):
+        laptop.start("one_web")
+
+    laptop.fails = lambda task: False
+    laptop.commit(PutObject(admit_forced_restart(laptop.view, laptop.named("one_web"))))
+    laptop.advance(30)
+    assert laptop.ports("one_web") == []
+    assert "port 8000 is in use" in laptop.tasks(laptop.named("one_web").id)[-1].status.err
+
+    laptop.stop("two_web")
+    assert laptop.ports("one_web") == [8000]
+    assert laptop.running_images("one_web") == ["broken"]
+
+
+def test_changing_the_setting_switches_the_policy_without_a_restart() -> None:
+    laptop = Laptop(dev=False)
+    project = {"web": service(**PORT)}
+    laptop.up("app", project)
+    laptop.up("swarm", {"web": {"image": "good"}})
+    tasks = live_task_ids(laptop)
+    for dev, policy in ((True, DEVELOPMENT_POLICY), (False, COMPOSE_POLICY)):
+        laptop.set_dev(dev)
+        assert runtime_policy(laptop.named("app_web").spec.labels) == policy
+        assert runtime_policy(laptop.named("swarm_web").spec.labels) == SWARM_POLICY
+        assert not laptop.up("app", project).changed
+        assert live_task_ids(laptop) == tasks
+
+    laptop.reboot()
+    assert laptop.running_images("app_web") == ["good"]
+
+
+def test_rollback_in_production_does_not_restore_the_development_policy() -> None:
+    laptop = Laptop()
+    for image in ("first", "second"):
+        laptop.up("app", {"web": service(image)})
+    laptop.set_dev(False)
+
+    stack = find_stack(laptop.view, "app")
+    target = stack.revisions[0]
+    prepared = prepare_deployment("app", deployment_from_revision(stack, target, VAULT, ""))
+    planned = plan_deploy(laptop.view, prepared, VAULT, restored=target, ids=laptop.new_id)
+    laptop.commit(*planned.changes)
+    assert runtime_policy(laptop.named("app_web").spec.labels) == COMPOSE_POLICY
+    laptop.advance(30)
+    assert laptop.running_images("app_web") == ["first"]
+
+
+def test_stopped_service_does_not_take_its_port_back_when_the_node_becomes_production() -> None:
+    laptop = Laptop()
+    laptop.up("one", {"web": service(**PORT)})
+    laptop.stop("one_web")
+    laptop.up("two", {"web": service(**PORT)})
+    laptop.set_dev(False)
+    assert (laptop.ports("one_web"), laptop.ports("two_web")) == ([], [8000])
+
+    laptop.remove(laptop.named("two_web").id)
+    laptop.advance(30)
+    laptop.start("one_web")
+    assert laptop.ports("one_web") == [8000]
+    assert runtime_policy(laptop.named("one_web").spec.labels) == COMPOSE_POLICY
+
+
+def test_label_from_a_client_does_not_select_the_development_policy() -> None:
+    laptop = Laptop(dev=False)
+    project = {"services": {"web": service(deploy={"labels": {COMPOSE_MODE_LABEL: "development"}})}}
+    planned = plan_deploy(laptop.view, prepare_deployment("app", Deployment(project=project)), VAULT)
+    (created,) = (change.object for change in planned.changes if isinstance(change.object, Service))
+    assert runtime_policy(created.spec.labels) == COMPOSE_POLICY
