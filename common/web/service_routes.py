@@ -15,6 +15,7 @@ from common.compose.service_names import compose_service_key
 from common.model import ServiceSpec, WebRoute
 from common.model.web import TLS_BOTH, TLS_HTTPS
 from common.notation.web import WEB_LABEL, normalize_hostname, parse_route_labels
+from common.one_off import ONE_OFF_LABEL
 from common.traefik.shared_middlewares import MiddlewareLabels, defined_middlewares, referenced_middlewares
 
 if TYPE_CHECKING:
@@ -148,7 +149,7 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
     stack, endpoint = spec.labels.get(STACK_LABEL, ""), spec.endpoint_spec
     if not runtime_policy(spec.labels).has_project_names or not stack or endpoint is None:
         return
-    if NO_AUTOMATIC_ROUTE_LABEL in spec.labels:
+    if NO_AUTOMATIC_ROUTE_LABEL in spec.labels or ONE_OFF_LABEL in spec.labels:
         return
     ports = {port.target_port for port in endpoint.ports if (port.protocol, port.publish_mode) == ("tcp", "ingress")}
     if len(ports) == 1 and not ports & _NON_HTTP_PORTS:

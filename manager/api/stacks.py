@@ -46,8 +46,8 @@ from manager.stacks.history import build_stack_history, deploys_json
 from manager.stacks.moved_tags import UnconfirmedTags
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
-from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.orphans import keep_orphaned_services
+from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.ports import check_port_conflicts
 from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths

@@ -19,8 +19,8 @@ from manager.findings import route_problems, web_details
 from manager.findings.verdict import ServiceAssessor
 from manager.state.health import assess_health
 from manager.state.problems import CERTIFICATE, exposed_port
-from manager.state.served_routes import served_web_routes
 from manager.state.released_ports import has_released_ports
+from manager.state.served_routes import served_web_routes
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/web"

@@ -27,6 +27,8 @@ from manager.state.specs import route_ports, target_port_overrides
 from manager.store.base import StoreView
 from manager.store.indices import networks_of_service, qualify_service_name, slot_key
 
+_ACTIVE_STATES = (TaskState.RUNNING, TaskState.COMPLETE)  # desired states; the latter is that of a job's task
+
 
 def endpoint_id(service_id: str, network_id: str) -> str:
     """Return the value of `ServiceEndpoint.id` for a service and a network."""
@@ -154,7 +156,8 @@ def endpoints_affected_by_node(view: StoreView, before: Node | None, after: Node
 def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress: bool) -> Iterable[Backend]:
     """Yield the service's backends."""
     tasks = view.find(Task, "service", service.id)
-    started = {task.id: task for task in tasks if _is_started(task) and not is_on_lost_node(view, task)}
+    serving = tasks if _receives_traffic(service, is_ingress=is_ingress) else ()
+    started = {task.id: task for task in serving if _is_started(task) and not is_on_lost_node(view, task)}
     ready = _select_ready_ids(view, service, started, is_ingress=is_ingress)
     preferred = _find_preferred_task([started[id] for id in ready]) if is_ingress else None
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
@@ -174,6 +177,11 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
                 target_ports=ports,
                 preferred=task is preferred,
             )
+
+
+def _receives_traffic(service: Service, *, is_ingress: bool) -> bool:
+    """Return whether the service's tasks can be backends. Among jobs, only a one-off command is, for the ports that it publishes."""
+    return not is_job(service) or (is_ingress and ONE_OFF_LABEL in service.spec.labels)
 
 
 def _select_ready_ids(view: StoreView, service: Service, started: dict[str, Task], *, is_ingress: bool) -> set[str]:
@@ -209,14 +217,14 @@ def _dns_name(task: Task | None) -> str:
 
 
 def _is_ready(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and task.status.healthy and task.desired_state is TaskState.RUNNING
+    return task.status.state is TaskState.RUNNING and task.status.healthy and task.desired_state in _ACTIVE_STATES
 
 
 def _is_started(task: Task) -> bool:
     """Return whether the task's container is running, regardless of its health."""
     status = task.status
     running = status.state is TaskState.RUNNING or (status.state is TaskState.STARTING and not status.healthy)
-    return running and task.desired_state is TaskState.RUNNING
+    return running and task.desired_state in _ACTIVE_STATES
 
 
 def _compose_container_names(service: Service, slot: int) -> list[str]:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
-from common.reasons import Reason
+from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.handover import has_temporary_address
 from manager.loops.node_waits import find_node_wait_reason
@@ -181,9 +181,7 @@ def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
     """Return whether the task has ended with its host, and its service starts at boot only with a restart policy."""
     if is_job(service) or not runtime_policy(service.spec.labels).follows_restart_policy_at_boot:
         return False
-    was_shut_down = task.status.state is TaskState.SHUTDOWN and not task.status.err  # fencing reports an error
-    has_lost_power = task.status.reason == Reason.NODE_FAILED
-    return (was_shut_down or has_lost_power) and restart_policy(service).condition == "none"
+    return task.status.reason in BOOT_REASONS and restart_policy(service).condition == "none"
 
 
 def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> bool:

@@ -69,16 +69,18 @@ class Laptop(Simulation):
         self.commit(*start_service(self.view, self.named(name), self.new_id))
         self.advance(30)
 
-    def reboot(self, state: TaskState = TaskState.SHUTDOWN, reason: str = "") -> None:
+    def reboot(self, state: TaskState = TaskState.SHUTDOWN, reason: str = Reason.NODE_SHUT_DOWN) -> None:
         running = [task for task in self.view.all(Task) if task.status.state is TaskState.RUNNING]
         ended = [replace(task, status=replace(task.status, state=state).with_reason(reason)) for task in running]
         self.commit(*map(PutObject, ended))
         self.advance(30)
 
 
-def service(image: str = "good", restart: str = "none", deploy: dict[str, Any] = {}, **keys: Any) -> dict[str, Any]:
+def service(
+    image: str = "good", restart: str = "none", deploy: dict[str, Any] | None = None, **keys: Any
+) -> dict[str, Any]:
     common = {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": restart}}
-    return {"image": image, "deploy": common | deploy, **keys}
+    return {"image": image, "deploy": common | (deploy or {}), **keys}
 
 
 @pytest.mark.parametrize("restart", ["none", "any"])
@@ -103,7 +105,9 @@ def test_crashing_code_is_rolled_back_in_production_or_on_request(dev: bool, dep
     assert laptop.running_images("app_web") == ["good"]
 
 
-@pytest.mark.parametrize(("state", "reason"), [(TaskState.SHUTDOWN, ""), (TaskState.FAILED, Reason.NODE_FAILED)])
+@pytest.mark.parametrize(
+    ("state", "reason"), [(TaskState.SHUTDOWN, Reason.NODE_SHUT_DOWN), (TaskState.FAILED, Reason.NODE_FAILED)]
+)
 def test_boot_starts_only_services_with_a_restart_policy(state: TaskState, reason: str) -> None:
     laptop = Laptop()
     project = {"web": service(deploy={"replicas": 2}, **PORT), "tool": service(restart="any")}

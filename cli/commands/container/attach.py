@@ -16,7 +16,6 @@ from cli.session import CliSession
 from cli.terminal.attached import DEFAULT_DETACH_KEYS, AttachOptions
 from cli.terminal.tty import check_stdin_is_tty
 
-
 attach_options = option_group(
     click.option("--detach-keys", default="", help=f"Key sequence for detaching (default {DEFAULT_DETACH_KEYS})"),
     click.option("--no-stdin", is_flag=True, help="Do not attach STDIN"),

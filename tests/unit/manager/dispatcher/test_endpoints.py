@@ -5,6 +5,8 @@ import pytest
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import EPOCH, Network, Node, NodeStatus, Service, Task, TaskState, TaskStatus
+from common.model.service import ReplicatedJob, ServiceMode
+from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend
 from manager.dispatcher.endpoints import (
     build_service_endpoint,
@@ -42,6 +44,20 @@ def test_ingress_endpoint_has_the_ingress_ports() -> None:
     endpoint = build_service_endpoint(cluster_view(make_web_task()), "web/ing")
     assert endpoint is not None
     assert (endpoint.vip, endpoint.ports, endpoint.backends[0].address) == ("10.0.0.2", [PORT], "10.0.0.11")
+
+
+@pytest.mark.parametrize(
+    ("labels", "id", "ready"),
+    [({ONE_OFF_LABEL: ""}, "web/ing", True), ({ONE_OFF_LABEL: ""}, "web/front", False), ({}, "web/ing", False)],
+)
+def test_only_a_one_off_job_serves_and_only_on_its_ports(labels: dict[str, str], id: str, ready: bool) -> None:
+    job = replace(WEB, spec=replace(WEB.spec, labels=labels, mode=ServiceMode(replicated_job=ReplicatedJob())))
+    created = make_web_task(desired_state=TaskState.COMPLETE)
+    running = replace(created, status=TaskStatus(state=TaskState.RUNNING))
+    endpoint = build_service_endpoint(cluster_view(job, running), id)
+    assert endpoint is not None
+    assert [backend.ready for backend in endpoint.backends] == [ready]
+    assert id in endpoints_affected_by_task(created, running)
 
 
 def test_a_service_that_publishes_nothing_is_not_on_ingress() -> None:
