@@ -156,8 +156,10 @@ test-apps:
 test-traefik: setup
 	$(PYTEST) tests/release/traefik
 
-# Compares `shoal up` with the newest Docker Compose instead of Debian's.
+# Compares `shoal up` with Compose on Docker Engine, and with the newest Docker Compose instead of Debian's.
 test-compose: setup
+	packaging/peer
+	$(PYTEST) tests/release/development
 	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
 	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/test_compose_parity.py
 

@@ -61,6 +61,7 @@ BENCHMARKS = (
     "build",
     "context",
     "up",
+    "development",
     "deploy",
     "backend_release",
     "project_files",
