@@ -6,7 +6,7 @@ import base64
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
@@ -24,6 +24,9 @@ from common.protocol.content_transfer import (
     is_bit_set,
 )
 from common.protocol.context_transfer import encode_transfer_record
+
+if TYPE_CHECKING:
+    from common.responses.project_files import MissingContentJson
 
 ProgressDisplay = Callable[[Iterable[bytes], int], Iterable[bytes]]  # passes on chunks of the given total size
 _MIN_RECOVERED_SIZE = 256 << 10  # bytes; less is sent sooner than an image is searched
@@ -85,7 +88,8 @@ class ContentUpload:
         self, path: str, query: dict[str, str], body: bytes, contents: Sequence[TreeEntry]
     ) -> list[TreeEntry]:
         with self.client.stream("POST", path, query=query, body=body) as response:
-            bitmap = base64.b64decode(response.json()["Missing"])
+            found: MissingContentJson = response.json()
+        bitmap = base64.b64decode(found["Missing"])
         return [entry for index, entry in enumerate(contents) if is_bit_set(bitmap, index)]
 
     def _encode_transfer(self, contents: Sequence[TreeEntry]) -> Iterator[bytes]:

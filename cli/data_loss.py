@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,6 +12,9 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.escape import escape_control_chars
 from cli.show.prompt import confirm, is_interactive
+
+if TYPE_CHECKING:
+    from common.responses.nodes import DataLossWarningsJson
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
 
@@ -32,6 +35,7 @@ def run_with_data_loss_check(client: DaemonClient, preview_path: str, action: Ca
 
 def _preview_warnings(client: DaemonClient, path: str) -> list[str]:
     try:
-        return list(client.get(path)["Warnings"])
+        preview: DataLossWarningsJson = client.get(path)
+        return preview["Warnings"]
     except ApiError:  # an older daemon lacks the endpoint, and the action reports any other error
         return []

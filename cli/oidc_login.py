@@ -12,7 +12,7 @@ import secrets
 import time
 from base64 import urlsafe_b64encode
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from typing import Any
+from typing import TYPE_CHECKING
 from urllib.parse import parse_qs, urlencode, urlsplit
 
 from cli import contexts
@@ -24,6 +24,9 @@ from cli.endpoint import ConnectionOptions, parse_daemon_address
 from cli.escape import echo, escape_control_chars
 from common.fs.textfiles import read_text
 from common.identity.csr import generate_key_and_csr
+
+if TYPE_CHECKING:
+    from common.responses.users import OidcProviderJson, SignInJson
 
 SIGN_IN_PATH = "/shoal/v1/sign-in"
 SIGN_IN_TIMEOUT = 300.0  # seconds
@@ -47,7 +50,7 @@ def sign_in(server: str, options: ConnectionOptions, callback_port: int) -> None
         code = listener.wait_for_code()
         key, csr = generate_key_and_csr()
         body = {"code": code, "verifier": verifier, "nonce": nonce, "redirect": listener.redirect_uri, "csr": csr}
-        response = client.post(SIGN_IN_PATH, body)
+        response: SignInJson = client.post(SIGN_IN_PATH, body)
     _save_context(name, endpoint, ca_file, key, response)
     print(f"Signed in as {escape_control_chars(response['name'])}. Use `shoal --context {name}` to access the cluster.")
 
@@ -69,7 +72,8 @@ def _existing_ca_file(name: str, server: str) -> str:
 def _authorization_url(client: DaemonClient, listener: _CallbackServer, verifier: str, nonce: str) -> str:
     """Build the provider's authorization URL, with a PKCE challenge. Raises CliError."""
     try:
-        base_url = client.get(SIGN_IN_PATH)["address"]
+        provider: OidcProviderJson = client.get(SIGN_IN_PATH)
+        base_url = provider["address"]
     except ApiError as error:
         if error.status not in (401, 404):
             raise
@@ -83,7 +87,7 @@ def _authorization_url(client: DaemonClient, listener: _CallbackServer, verifier
     return f"{base_url}&{urlencode({**params, 'code_challenge': challenge, 'code_challenge_method': 'S256'})}"
 
 
-def _save_context(name: str, endpoint: Endpoint, ca_file: str, key: str, response: dict[str, Any]) -> None:
+def _save_context(name: str, endpoint: Endpoint, ca_file: str, key: str, response: SignInJson) -> None:
     files = {"cert": response["certificate"].encode(), "key": key.encode()}
     if ca_file:
         files["ca"] = read_text(ca_file).encode()

@@ -69,6 +69,26 @@ OUTPUT_FLAGS_INTRO = """
 These flags have the same meaning wherever a command lists them under "Output":
 
 """
+RESPONSE_TYPES = """
+## Response types
+
+```python
+volumes: list[ClusterVolumeJson] = client.get("/shoal/v1/cluster/volumes")
+moving = [volume["Name"] for volume in volumes if volume.get("Moving")]
+```
+
+Each response under `/shoal/v1` that the client reads has a `TypedDict` in `common/responses/`. The handler builds that type, and
+the client imports it under `TYPE_CHECKING`. A key is `NotRequired` if the server can omit it, or if a supported release lacks it,
+so a new key always is. If the handler encodes a Struct, add the pair to `tests/unit/formats/test_response_types.py`.
+
+`make lint` rejects client code that:
+
+* subscripts a `NotRequired` key, even after testing for it: use `get()`
+* reads a key that is not declared
+* uses a response without annotating it, or passes it to a parameter that contains `Any`
+
+`python -m tests.lint.response_reads` runs mypy together with the checks on keys and parameters.
+"""
 ROLES_INTRO = """# Roles and permissions
 
 Admins can read and change everything. The other [roles](users.md) have only the permissions in this table. A request for any
@@ -106,7 +126,7 @@ Labels are stored under their old names, so `inspect` shows those, and `docker s
 def pages() -> dict[str, str]:
     return {
         "roles.md": ROLES_INTRO + "".join(_format_permission_rows()),
-        "../internals/endpoints.md": ENDPOINTS_INTRO + "".join(_format_endpoint_rows()),
+        "../internals/endpoints.md": ENDPOINTS_INTRO + "".join(_format_endpoint_rows()) + RESPONSE_TYPES,
         "renamed.md": RENAMED_INTRO + "".join(_format_renamed_rows()),
         "x-shoal.schema.json": render_schema(),
         "settings.md": SETTINGS_INTRO + "".join(_format_setting_rows()),

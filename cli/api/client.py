@@ -70,7 +70,7 @@ class DaemonClient:
     def get(self, path: str, **query: Any) -> Any:
         return self._request_json("GET", path, query, None)
 
-    def post(self, path: str, body: Any = None, headers: Mapping[str, str] | None = None, **query: Any) -> Any:
+    def post(self, path: str, body: object = None, headers: Mapping[str, str] | None = None, **query: Any) -> Any:
         return self._request_json("POST", path, query, body, headers)
 
     def post_compressed(self, path: str, body: Any) -> Any:

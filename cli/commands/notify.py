@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,11 +15,14 @@ from cli.flags.usage import as_usage_error, warn_ignored
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.files import read_input_text
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
 from common.notation.renamed import NOTIFICATION_TOPICS
+
+if TYPE_CHECKING:
+    from common.responses.notifications import ReceiverJson, ReceiverTestJson
 
 _RECEIVERS_PATH = "shoal/v1/cluster/receivers"
 _RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail")
@@ -105,7 +108,7 @@ def add(
     print(name)
 
 
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[ReceiverJson] = {
     "ID": ("ID", lambda r: r["ID"]),
     "Name": ("NAME", lambda r: r["Spec"]["Name"]),
     "Form": ("TYPE", lambda r: r["Spec"]["Form"]),
@@ -114,7 +117,7 @@ COLUMNS: Columns = {
     "Stacks": ("STACKS", lambda r: ", ".join(r["Spec"]["Stacks"]) or "all"),
     "Faults": ("ALERTS", lambda r: str(len(r["Faults"]))),
     "Status": ("STATUS", format_retry_status),
-    "CreatedAt": ("CREATED", lambda r: format_timestamp_age(r["CreatedAt"])),
+    "CreatedAt": ("CREATED", lambda r: format_timestamp_age(r.get("CreatedAt"))),
 }
 
 
@@ -125,7 +128,7 @@ COLUMNS: Columns = {
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     """ALERTS is the number of currently active alerts."""
     visible = ["Name", "Form", "Server", "Topics", "Stacks", "Faults", "Status"]
-    receivers = session.client.get(f"/{_RECEIVERS_PATH}")
+    receivers: list[ReceiverJson] = session.client.get(f"/{_RECEIVERS_PATH}")
     for receiver in () if form else receivers:  # scripts that use --format keep getting the API's names
         receiver["Spec"]["Topics"] = [*map(NOTIFICATION_TOPICS.current_name, receiver["Spec"]["Topics"])]
     print_list(
@@ -151,15 +154,15 @@ def rm(session: CliSession, names: tuple[str, ...]) -> None:
 @click.pass_obj
 def test(session: CliSession, name: str) -> None:
     """Fails if the server does not accept the notification."""
-    response = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
+    response: ReceiverTestJson = session.client.post(object_path(_RECEIVERS_PATH, name, "test"))
     print(
         escape_control_chars(f"{response['Node']} sent a test notification; the server responded: {response['Answer']}")
     )
 
 
-def _raw_receiver(receiver: dict[str, Any]) -> dict[str, object]:
+def _raw_receiver(receiver: ReceiverJson) -> dict[str, object]:
     return {
-        "CreatedAt": receiver["CreatedAt"],
+        "CreatedAt": receiver.get("CreatedAt"),
         "Faults": len(receiver["Faults"]),
         "FailingSince": receiver.get("FailingSince"),
     }

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,9 +20,13 @@ from cli.flags.shared import format_option, list_format_option, quiet_option
 from cli.flags.types import DURATION
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list, raw_fields
+from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
+
+if TYPE_CHECKING:
+    from common.responses.nodes import AddressJson
+    from common.responses.users import CredentialJson, IssuedCertificateJson, IssuedTokenJson, UserJson
 
 _USERS_PATH = "shoal/v1/cluster/users"
 _ROLE_OPTION = click.option("--role", default="", metavar="ROLE", help="Role: admin, deploy, view or metrics")
@@ -101,7 +105,8 @@ def _issue_credential(
     if token:
         if output or address:
             raise click.UsageError("--output and --host cannot be combined with --token")
-        print(client.post(path, request)["Token"])
+        issued: IssuedTokenJson = client.post(path, request)
+        print(issued["Token"])
         return
     host = address or _remote_address(client)
     target = output or f"{user}.dockercontext"
@@ -109,7 +114,7 @@ def _issue_credential(
     from common.identity.csr import generate_key_and_csr
 
     key, csr = generate_key_and_csr()
-    response = client.post(path, {**request, "CSR": csr})
+    response: IssuedCertificateJson = client.post(path, {**request, "CSR": csr})
     files = {"ca": response["Roots"].encode(), "cert": response["Certificate"].encode(), "key": key.encode()}
     _write_context_file(target, pack_cli_context(user, host, f"User {user} of a Shoal cluster", files))
     if target != "-":
@@ -121,13 +126,14 @@ def _issue_credential(
 
 def _remote_address(client: DaemonClient) -> str:
     """Return the address at which remote users reach this node. Raises CliError if there is none."""
-    host = client.get("/shoal/v1/address")["Host"]
+    address: AddressJson = client.get("/shoal/v1/address")
+    host = address["Host"]
     if not host:
         raise CliError(
             "this node does not accept remote connections: run `shoal cluster api enable`, "
             "or pass --host with the address of another manager"
         )
-    return str(host)
+    return host
 
 
 def _check_output_path(path: str) -> None:
@@ -171,17 +177,17 @@ def update(session: CliSession, name: str, role: str, stacks: tuple[str, ...], w
     print(name)
 
 
-def _timestamp_column(name: str) -> Callable[[dict[str, Any]], str]:
+def _timestamp_column(name: str) -> Callable[[CredentialJson], str]:
     return lambda token: str(token.get(name, ""))[:16].replace("T", " ")
 
 
-TOKEN_COLUMNS: Columns = {
+TOKEN_COLUMNS: ColumnsOf[CredentialJson] = {
     "ID": ("ID", lambda t: t["ID"]),
     "Name": ("NAME", lambda t: escape_control_chars(t["Name"])),
     "Kind": ("KIND", lambda t: t["Kind"]),
     "CreatedAt": ("CREATED", _timestamp_column("CreatedAt")),
     "Until": ("EXPIRES", _timestamp_column("Until")),
-    "UsedAt": ("LAST USED", lambda t: format_timestamp_age(t["UsedAt"]) if "UsedAt" in t else "never"),
+    "UsedAt": ("LAST USED", lambda t: format_timestamp_age(used) if (used := t.get("UsedAt")) else "never"),
 }
 
 
@@ -214,13 +220,15 @@ def tokens(
         raise click.UsageError("--expires requires --add")
     if added:
         request = {"Name": added, **({} if expires is None else {"Expires": expires // 10**9})}
-        print(session.client.post(path, request)["Token"])
+        issued: IssuedTokenJson = session.client.post(path, request)
+        print(issued["Token"])
     elif revoked:
         for_each_name(revoked, lambda id: session.client.delete(f"{path}/{percent_encode(id)}"))
     else:
         visible = ["ID", "Name", "Kind", "Until", "UsedAt"]
+        rows: list[CredentialJson] = session.client.get(path)
         print_list(
-            session.client.get(path),
+            rows,
             TOKEN_COLUMNS,
             visible,
             form=form,
@@ -229,14 +237,14 @@ def tokens(
         )
 
 
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[UserJson] = {
     "ID": ("ID", lambda u: u["ID"]),
     "Name": ("NAME", lambda u: u["Spec"]["Name"]),
     "Role": ("ROLE", lambda u: u["Spec"]["Role"]),
     "Stacks": ("STACKS", lambda u: escape_control_chars(", ".join(u["Spec"]["Stacks"]))),
     "Certificate": ("CERTIFICATE EXPIRES", lambda u: u.get("CertificateUntil", "")[:10]),
     "Token": ("TOKEN EXPIRES", lambda u: u.get("TokenUntil", "")[:10]),
-    "CreatedAt": ("CREATED", lambda u: format_timestamp_age(u["CreatedAt"])),
+    "CreatedAt": ("CREATED", lambda u: format_timestamp_age(u.get("CreatedAt"))),
 }
 
 
@@ -246,8 +254,9 @@ COLUMNS: Columns = {
 @click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     visible = ["Name", "Role", "Stacks", "Certificate", "Token"]
+    users: list[UserJson] = session.client.get(f"/{_USERS_PATH}")
     print_list(
-        session.client.get(f"/{_USERS_PATH}"),
+        users,
         COLUMNS,
         visible,
         form=form,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -14,12 +14,15 @@ from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.files import read_input_text
-from cli.show.listing import Columns, print_list, raw_fields
+from cli.show.listing import ColumnsOf, print_list, raw_fields
 from common.notation.pairs import read_provider_settings
 from common.notation.web import normalize_hostname
 
+if TYPE_CHECKING:
+    from common.responses.web import RouteJson, WebSettingsJson
+
 WEB_PATH = "/shoal/v1/cluster/web"
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[RouteJson] = {
     "Address": ("ADDRESS", lambda a: a.get("Shown") or a["URL"]),
     "Service": ("SERVICE", lambda a: a["Service"]),
     "Port": ("PORT", lambda a: str(a["Port"] or "")),
@@ -41,7 +44,7 @@ def route_labels_setting(labels: str | None) -> dict[str, str]:
     return {} if labels is None else {"Labels": "" if labels == "none" else labels}
 
 
-def _format_route_status(route: dict[str, Any]) -> str:
+def _format_route_status(route: RouteJson) -> str:
     if route["Troubles"]:
         return "; ".join(map(escape_control_chars, route["Troubles"]))
     return "maintenance (503)" if route.get("Settings", {}).get("Maintenance") else "ok"
@@ -53,8 +56,9 @@ def _format_route_status(route: dict[str, Any]) -> str:
 @click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     """PORT is the port that the service's tasks listen on. STATUS lists any errors."""
+    routes: list[RouteJson] = session.client.get(WEB_PATH)
     print_list(
-        session.client.get(WEB_PATH),
+        routes,
         COLUMNS,
         [*COLUMNS],
         form=form,
@@ -147,9 +151,14 @@ def update(
         raise click.UsageError(f"{dns_file} contains no settings: expected name=value lines")
     if changes:
         session.client.post(f"{WEB_PATH}/settings", changes)
-        if proxy_protocol == "on" and not session.client.get(f"{WEB_PATH}/settings")["Trusted"]:
+        if proxy_protocol == "on" and not _fetch_settings(session)["Trusted"]:
             echo("WARNING: --proxy-protocol has no effect until you add a network with --trusted", err=True)
         return
-    for setting, value in session.client.get(f"{WEB_PATH}/settings").items():
+    for setting, value in _fetch_settings(session).items():
         text = ", ".join(value) if isinstance(value, list) else str(value)
         print(f"{setting}: {escape_control_chars(text)}".rstrip())
+
+
+def _fetch_settings(session: CliSession) -> WebSettingsJson:
+    settings: WebSettingsJson = session.client.get(f"{WEB_PATH}/settings")
+    return settings

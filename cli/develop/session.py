@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Collection, Mapping
 from types import TracebackType
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError, ConnectError
@@ -28,12 +29,14 @@ from cli.show.tasks import IdToNameResolver
 from cli.stack.images import build_project_images
 from cli.stack.monitor import DeploymentMonitor
 from cli.stack.node import DeployTargetNode
-from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import find_image_building_services
 from cli.stack.target import confirm_remote_target
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 TASK_POLL_INTERVAL = 1.0  # seconds
 DEBOUNCE_DELAY = 0.3  # seconds without a change before a batch ends

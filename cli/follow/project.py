@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import CliError
 from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES, ComposeProject, ComposeProjectOptions, ProjectLoader
@@ -14,6 +13,10 @@ from cli.stack.request import stack_api_path
 from common.compose.variables import DOTENV, StoredVariables, project_variables, stored_compose_files
 from common.composefile.load import sanitize_project_name
 from common.protocol.checkout_job import CheckoutJob
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackSummaryJson
+    from common.responses.variables import VariableJson
 
 _DEFAULT_PATH = "compose.yaml"  # that of a GitOpsSource without --path
 
@@ -76,8 +79,8 @@ def _has_overridden_stored_files(node: DeployTargetNode, stack: str, path: str) 
     directory = (deployed.get("Origin") or {}).get("Directory", "")
     if {os.path.join(directory, name) for name in _list_deployed_files(deployed)} != {path}:
         return False
-    variables = node.client.get(stack_api_path(stack, "variables"))
-    return not any(variable["Unapplied"] for variable in variables if variable["Name"] == "COMPOSE_FILE")
+    variables: list[VariableJson] = node.client.get(stack_api_path(stack, "variables"))
+    return not any(variable.get("Unapplied") for variable in variables if variable["Name"] == "COMPOSE_FILE")
 
 
 def _enter_project(job: CheckoutJob) -> ComposeProjectOptions:
@@ -94,7 +97,7 @@ def _enter_project(job: CheckoutJob) -> ComposeProjectOptions:
     return ComposeProjectOptions(files=[os.path.basename(path)])
 
 
-def _find_sole_deployed_file(deployed: Mapping[str, Any]) -> str:
+def _find_sole_deployed_file(deployed: StackSummaryJson) -> str:
     """Return the default file if the stack was deployed from it alone. No user is there to confirm a development override."""
     if not deployed.get("Revision"):
         return ""
@@ -102,7 +105,7 @@ def _find_sole_deployed_file(deployed: Mapping[str, Any]) -> str:
     return next(filter(os.path.isfile, BASE_FILE_NAMES), "") if files <= {*BASE_FILE_NAMES} else ""
 
 
-def _list_deployed_files(deployed: Mapping[str, Any]) -> set[str]:
+def _list_deployed_files(deployed: StackSummaryJson) -> set[str]:
     """Return the compose files in a stack's summary."""
     origin = deployed.get("Origin") or {}
     return {*origin.get("Files", ())} - {*(origin.get("EnvFiles") or ()), DOTENV}

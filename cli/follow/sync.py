@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import sys
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.escape import echo, escape_controls_keep_newlines
 from cli.show.revision_source import describe_source
-from cli.stack.plan import Plan, Step
+
+if TYPE_CHECKING:
+    from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, SyncRequestedJson
+    from common.responses.plans import Plan, Step
+    from common.responses.stacks import StackDetailJson
 
 _POLL_INTERVAL = 0.25  # seconds
 _FINAL_LOG_TIMEOUT = 3.0  # seconds; a leader that stops right after the deploy never saves the end of the log
-
-Build = dict[str, Any]
 
 
 def _stack_path(stack: str, action: str = "") -> str:
@@ -26,15 +28,16 @@ def builds_api_path(stack: str) -> str:
     return _stack_path(stack, "builds")
 
 
-def describe_build_outcome(build: Build) -> str:
+def describe_build_outcome(build: BuildJson) -> str:
     """Return the status of the build's revision, if it has one. Scripts know a success as "deployed"."""
     outcome: str = build.get("Outcome", build["Status"]) or "unknown"
     return "deployed" if outcome == "succeeded" else outcome
 
 
-def request_poll(client: DaemonClient, stack: str, *, force: bool, approve: bool = False) -> Build | None:
+def request_poll(client: DaemonClient, stack: str, *, force: bool, approve: bool = False) -> BuildJson | None:
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
-    request = client.post(_stack_path(stack, "sync"), force=force, approve=approve)["Request"]
+    requested: SyncRequestedJson = client.post(_stack_path(stack, "sync"), force=force, approve=approve)
+    request = requested["Request"]
     while (state := _fetch_state(client, stack))["SyncsServed"] < request:
         client.clock.sleep(_POLL_INTERVAL)
     if state["PollError"]:
@@ -42,7 +45,7 @@ def request_poll(client: DaemonClient, stack: str, *, force: bool, approve: bool
     return state["Builds"][-1] if state["Builds"] else None
 
 
-def wait_for_build(client: DaemonClient, stack: str, number: int) -> Build:
+def wait_for_build(client: DaemonClient, stack: str, number: int) -> BuildJson:
     """Print the build's log, and that of any newer build that cancels it. Return the one that deployed. Raises CliError."""
     while (build := _follow_log(client, stack, number))["Status"] == "canceled":
         message = f"build {number} was canceled: {build['Error']}"
@@ -53,22 +56,22 @@ def wait_for_build(client: DaemonClient, stack: str, number: int) -> Build:
         number = latest
 
     if build["Status"] == "failed":
-        raise CliError(f"commit {describe_source(build)} was not deployed, and stack {stack} is unchanged")
+        raise CliError(f"commit {describe_source(build['Source'])} was not deployed, and stack {stack} is unchanged")
     return build
 
 
-def _fetch_state(client: DaemonClient, stack: str) -> dict[str, Any]:
-    state: dict[str, Any] = client.get(builds_api_path(stack))
+def _fetch_state(client: DaemonClient, stack: str) -> BuildListJson:
+    state: BuildListJson = client.get(builds_api_path(stack))
     if not state["Following"]:
         raise CliError(f"stack {stack} does not follow a repository: run `shoal stack follow` first")
     return state
 
 
-def _follow_log(client: DaemonClient, stack: str, number: int) -> Build:
+def _follow_log(client: DaemonClient, stack: str, number: int) -> BuildJson:
     offset = 0
     active_at = client.clock.monotonic()
     while True:
-        build: Build = client.get(f"{builds_api_path(stack)}/{number}", offset=offset)
+        build: BuildLogJson = client.get(f"{builds_api_path(stack)}/{number}", offset=offset)
         sys.stderr.write(escape_controls_keep_newlines(build["Log"]))
         offset = build["LogSize"]
         if build["Status"] in ("queued", "building"):
@@ -82,7 +85,8 @@ def plan_for_revision(client: DaemonClient, stack: str, number: int) -> Plan:
     """Return a plan with which a DeploymentMonitor awaits the recorded outcome of the revision's services."""
     from common.compose.service_names import cluster_service_name  # importing it first would delay the build
 
-    revisions = client.get(_stack_path(stack), projects=0)["Revisions"]
+    deployed: StackDetailJson = client.get(_stack_path(stack), projects=0)
+    revisions = deployed["Revisions"]
     keys = [key for revision in revisions if revision["Number"] == number for key in revision.get("Progress", ())]
     steps: list[Step] = [
         {"Kind": "service", "Name": cluster_service_name(stack, key), "Key": f"services.{key}", "Action": "keep"}

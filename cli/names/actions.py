@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -22,6 +23,9 @@ from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.one_off import ONE_OFF_LABEL
 from common.reasons import UNHEALTHY_REASONS, Reason
+
+if TYPE_CHECKING:
+    from common.responses.services import ServicesStartedJson
 
 POLL_INTERVAL = 0.3  # seconds
 MAX_IDS_PER_QUERY = 32
@@ -58,7 +62,7 @@ def _request_stop(client: DaemonClient, services: list[Service], timeout: int | 
 def request_start(client: DaemonClient, services: list[Service], *, run_skipped: bool = False) -> list[Service]:
     """Start the services in one request, and return them. A migration that a rollback skipped needs `run_skipped`."""
     try:
-        response = client.post(
+        response: ServicesStartedJson = client.post(
             f"{CLUSTER_PATH}/services/start", {"Services": _ids(services), "RunSkipped": run_skipped}
         )
     except ApiError as error:

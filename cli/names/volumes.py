@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.services import MAX_SUGGESTIONS, local_project_name
 from common.project_paths import volume_key
+
+if TYPE_CHECKING:
+    from common.responses.volumes import ClusterVolumeJson
 
 
 def resolve_volume_name(client: DaemonClient, name: str, has_backups: Callable[[str], bool] = lambda _: False) -> str:
@@ -30,10 +33,11 @@ def resolve_volume_name(client: DaemonClient, name: str, has_backups: Callable[[
     return name
 
 
-def fetch_cluster_volumes(client: DaemonClient) -> dict[str, dict[str, Any]] | None:
+def fetch_cluster_volumes(client: DaemonClient) -> dict[str, ClusterVolumeJson] | None:
     """Return the volumes of all nodes by name, or None if this node cannot list them."""
     try:
-        return {volume["Name"]: volume for volume in client.get(f"{CLUSTER_PATH}/volumes")}
+        volumes: list[ClusterVolumeJson] = client.get(f"{CLUSTER_PATH}/volumes")
+        return {volume["Name"]: volume for volume in volumes}
     except ApiError:
         return None
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.ssh import SshDestination
@@ -19,6 +19,11 @@ from cli.provision.plan import describe_foreign_node
 from cli.provision.progress import Report, commit_change, wait_until
 from cli.provision.remote import RemoteHost
 from common.protocol.node_access import SSH_ADDRESS_LABEL
+
+if TYPE_CHECKING:
+    from common.responses.nodes import NodeDataJson
+    from common.responses.registry import RegistryUsageJson
+    from common.responses.volumes import ClusterVolumeJson
 
 _NODE_DATA_PATH = "shoal/v1/cluster/node-data"
 _VOLUMES_PATH = "/shoal/v1/cluster/volumes"
@@ -113,7 +118,7 @@ def check_quorum(removals: Sequence[NodeRemoval], nodes: Sequence[ClusterNode]) 
 
 def fetch_node_data(manager: DaemonClient, node_id: str, *, images: bool = True, drain: Sequence[str] = ()) -> NodeData:
     """Return the node's data as it will be once the nodes in `drain` are drained. Managers before 0.5.0 report it as it is."""
-    response = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)), drain=[*drain])
+    response: NodeDataJson = manager.get(object_path(_NODE_DATA_PATH, node_id), images=str(int(images)), drain=[*drain])
     return NodeData(
         response["Warnings"],
         response.get("UniqueBlobs"),
@@ -140,7 +145,7 @@ def drain_node(manager: DaemonClient, removal: NodeRemoval, report: Report) -> N
 
     def is_sending_volumes() -> bool:
         """The final sync of a move starts after the tasks have stopped."""
-        volumes = manager.get(_VOLUMES_PATH)
+        volumes: list[ClusterVolumeJson] = manager.get(_VOLUMES_PATH)
         return any(volume.get("Moving") for volume in volumes if volume["Home"] == removal.node.hostname)
 
     def has_pending_moves() -> bool:
@@ -171,8 +176,8 @@ def wait_for_registry_blobs(manager: DaemonClient, removal: NodeRemoval, report:
         if (count := fetch_node_data(manager, removal.node.id).unique_blobs) is not None:
             return count == 0
 
-        usage = manager.get(_REGISTRY_USAGE_PATH)["nodes"]
-        is_copying = any(node["waiting"] for node in usage if node["id"] in receivers)
+        usage: RegistryUsageJson = manager.get(_REGISTRY_USAGE_PATH)
+        is_copying = any(node["waiting"] for node in usage["nodes"] if node["id"] in receivers)
         idle_polls = 0 if is_copying else idle_polls + 1
         return idle_polls >= _IDLE_POLLS
 

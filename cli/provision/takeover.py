@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.urls import object_path
@@ -18,6 +18,9 @@ from cli.provision.plan import MANAGER_PORT
 from cli.provision.progress import Report, wait_until
 from cli.provision.remote import RemoteHost
 from common.protocol.node_data import NO_MANAGER_WARNING, OWN_NODE_DATA_PATH
+
+if TYPE_CHECKING:
+    from common.responses.nodes import DataLossWarningsJson
 
 _VOLUMES_PATH = "shoal/v1/cluster/volumes"
 
@@ -66,7 +69,8 @@ def _check_manager(host: RemoteHost) -> Iterator[Finding]:
 
 
 def _check_worker(host: RemoteHost) -> Iterator[Finding]:
-    if NO_MANAGER_WARNING not in host.daemon.get(OWN_NODE_DATA_PATH)["Warnings"]:
+    node_data: DataLossWarningsJson = host.daemon.get(OWN_NODE_DATA_PATH)
+    if NO_MANAGER_WARNING not in node_data["Warnings"]:
         yield Finding(host.name, "still reaches its manager: to replace that server, use `shoal node promote`")
     elif len(host.daemon.get("/info")["Swarm"].get("RemoteManagers") or ()) > 1:
         yield Finding(

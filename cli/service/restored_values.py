@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.escape import escape_control_chars
 from cli.show.prompt import confirm
 
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
-def confirm_restored_values(preview: Mapping[str, Any]) -> None:
+
+def confirm_restored_values(preview: Plan) -> None:
     """Prompt if the plan of a rollback names such values. Raises SilentExit if the user declines."""
     if names := preview.get("RestoredValues"):
         warning = (

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from common.text.sizes import format_binary_size, format_size
 
-UsageSeries = dict[str, Any]  # an entry of GET /shoal/v1/cluster/usage/history
+if TYPE_CHECKING:
+    from common.responses.usage import UsageSeriesJson
+
 _POINT_FIELDS = ("At", "Seconds", "CPU", "Memory")
 _DEFAULT_COLUMNS = ["Name", "CPUAvg", "CPUPeak", "MemAvg", "MemPeak"]
 
 
-def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> None:
+def print_usage_history(items: list[UsageSeriesJson], form: str, *, nodes: bool) -> None:
     """Print the usage history in the `--format` given by `form`. JSON output includes all data points."""
     extra = "Disk" if nodes else "Net"
     if form == "json":
@@ -22,15 +25,18 @@ def print_usage_history(items: list[UsageSeries], form: str, *, nodes: bool) -> 
                 dict(zip((*_POINT_FIELDS, "Disk" if nodes else "Network"), point, strict=True))
                 for point in item["Points"]
             ]
-            print(json.dumps(item | {"Points": points}, ensure_ascii=False))
+            print(json.dumps({**item, "Points": points}, ensure_ascii=False))
         return
     print_list(items, _columns(nodes), [*_DEFAULT_COLUMNS, f"{extra}Avg", f"{extra}Peak"], form=form)
 
 
-def _columns(nodes: bool) -> Columns:
+def _columns(nodes: bool) -> ColumnsOf[UsageSeriesJson]:
     rate = format_binary_size if nodes else lambda number: f"{format_size(number, 3)}/s"
     extra = ("Disk", "DISK") if nodes else ("Net", "NET")
-    columns: dict[str, Any] = {"ID": ("ID", lambda i: i["ID"]), "Name": ("NAME", lambda i: i["Name"])}
+    columns: dict[str, tuple[str, Callable[[UsageSeriesJson], str]]] = {
+        "ID": ("ID", lambda i: i["ID"]),
+        "Name": ("NAME", lambda i: i["Name"]),
+    }
     kinds = (
         (2, "CPU", "CPU", lambda number: f"{100 * number:.2f}%"),
         (3, "Mem", "MEM", format_binary_size),
@@ -42,7 +48,7 @@ def _columns(nodes: bool) -> Columns:
     return columns
 
 
-def _aggregate_column(index: int, render: Any, aggregate: Any) -> Any:
+def _aggregate_column(index: int, render: Any, aggregate: Any) -> Callable[[UsageSeriesJson], str]:
     return lambda item: render(aggregate(item["Points"], index)) if item["Points"] else "--"
 
 

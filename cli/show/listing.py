@@ -8,26 +8,28 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from cli.escape import escape_control_chars
 from cli.show import table
 from cli.show.templates import TemplateRow, compile_template, expand_escapes
 
 Item = Any
-Columns = Mapping[str, tuple[str, Callable[[Item], str]]]
+T = TypeVar("T")
+ColumnsOf = Mapping[str, tuple[str, Callable[[T], str]]]
+Columns = ColumnsOf[Any]
 
 
 def print_list(
-    items: Sequence[Item],
-    columns: Columns,
+    items: Sequence[T],
+    columns: ColumnsOf[T],
     default: Sequence[str],
     *,
     form: str = "",
     quiet: str = "",
     trunc: bool = True,
     minor: Sequence[str] = (),
-    raw: Callable[[Item], Mapping[str, object]] | None = None,
+    raw: Callable[[T], Mapping[str, object]] | None = None,
 ) -> None:
     """Print `items` in the format `form`: "", "table …", "json" or a template.
 
@@ -54,10 +56,10 @@ def print_list(
         _print_template(items, columns, form, trunc)
 
 
-def raw_fields(**keys: str) -> Callable[[Item], dict[str, object]]:
+def raw_fields(**keys: str) -> Callable[[Mapping[str, object]], dict[str, object]]:
     """Return a `raw` function for `print_list` that copies each field from a key of the API object. A missing value is None."""
 
-    def read(item: Item) -> dict[str, object]:
+    def read(item: Mapping[str, object]) -> dict[str, object]:
         return {field: None if item.get(key) == "" else item.get(key) for field, key in keys.items()}
 
     return read

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.escape import escape_control_chars
 from cli.show.units import humanize_duration
 
+if TYPE_CHECKING:
+    from common.responses.status import RequestCountsJson, StatusJson
 
-def format_request_counts(status: Mapping[str, Any]) -> list[str]:
+
+def format_request_counts(status: StatusJson) -> list[str]:
     """Return a line for each route, most failures first, or one line that explains why nothing was measured."""
     routes = status.get("Requests")
     if routes is None:
@@ -28,7 +30,7 @@ def format_request_counts(status: Mapping[str, Any]) -> list[str]:
     return [escape_control_chars(f"Requests: {_describe_route(route)} ({route['Route']})") for route in routes]
 
 
-def _describe_route(route: Mapping[str, Any]) -> str:
+def _describe_route(route: RequestCountsJson) -> str:
     if not route["ReportingNodes"]:
         return "not measured"
     if not route["Total"]:
@@ -36,7 +38,7 @@ def _describe_route(route: Mapping[str, Any]) -> str:
     return f"{route['Failed']:,} of {route['Total']:,} returned 5xx {_describe_coverage(route)}"
 
 
-def _describe_coverage(route: Mapping[str, Any]) -> str:
+def _describe_coverage(route: RequestCountsJson) -> str:
     period = f"in {humanize_duration(route['Seconds']).lower()}"
     if route["ReportingNodes"] < route["Nodes"]:
         return f"{period} on {route['ReportingNodes']} of {route['Nodes']} nodes"

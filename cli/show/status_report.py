@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.escape import escape_control_chars
 from cli.show.request_counts import format_request_counts
@@ -13,7 +13,16 @@ from cli.show.status_area import truncate_to_width
 from cli.show.style import colorize
 from cli.show.units import ellipsize, format_timestamp_age, humanize_duration
 
-Json = dict[str, Any]
+if TYPE_CHECKING:
+    from common.responses.status import (
+        DeployStatusJson,
+        ProblemJson,
+        RestartsJson,
+        ServiceStatusJson,
+        StatusJson,
+        VolumeStatusJson,
+    )
+
 WIDTH = 80
 HEIGHT = 23  # lines; one more is left for the prompt
 _MAX_NAME_WIDTH = 24
@@ -38,7 +47,7 @@ class StatusReport:
     """
 
     def __init__(
-        self, status: Json, addresses: Mapping[str, Sequence[str]], *, trunc: bool = True, color: bool = False
+        self, status: StatusJson, addresses: Mapping[str, Sequence[str]], *, trunc: bool = True, color: bool = False
     ) -> None:
         self._status = status
         self._addresses = addresses
@@ -137,18 +146,17 @@ class StatusReport:
 
     def _restart_section(self, height: int) -> list[str]:
         """List the latest restarts first. Even without any height, one line reports that there are some."""
-        services = [service for service in self._status["Services"] if service.get("Restarts")]  # 0.2.0 sends none
-        if not services:
+        restarted = [(each, restarts) for each in self._status["Services"] if (restarts := each.get("Restarts"))]
+        if not restarted:
             return []
-        services.sort(key=lambda service: str(service["Restarts"]["LastAt"]), reverse=True)
-        rows = [self._restart_lines(service) for service in services]
+        restarted.sort(key=lambda pair: pair[1]["LastAt"], reverse=True)
+        rows = [self._restart_lines(service, restarts) for service, restarts in restarted]
         lines = _fit_rows(rows, height - 1, "restarts")
         if lines[0] != rows[0][0]:  # not even the first row fits
             return ["Tasks have restarted recently: add --no-trunc to list the restarts"]
         return ["", *lines]
 
-    def _restart_lines(self, service: Json) -> list[str]:
-        restarts = service["Restarts"]
+    def _restart_lines(self, service: ServiceStatusJson, restarts: RestartsJson) -> list[str]:
         name = self._short_name(service["DisplayName"])
         age = format_timestamp_age(restarts["LastAt"]).lower()
         if restarts["Truncated"]:
@@ -172,7 +180,7 @@ class StatusReport:
         header, *rows = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
         return ["", header, *_fit_rows([[row] for row in rows], self._limit(_MAX_VOLUME_ROWS), "volumes")]
 
-    def _volume_cells(self, volume: Json) -> tuple[str, str, str, str, str]:
+    def _volume_cells(self, volume: VolumeStatusJson) -> tuple[str, str, str, str, str]:
         node = ellipsize(escape_control_chars(volume["Node"]), self._limit(14))
         copies = f"{volume['Replicas']}/{volume['DesiredReplicas']}" if volume["DesiredReplicas"] else "none"
         has_backups = volume["LastBackupAt"] or volume["BackupTarget"]
@@ -183,7 +191,7 @@ class StatusReport:
         rows = [self._problem_lines(problem) for problem in self._status["Problems"]]
         return ["", *_fit_rows(rows, height - 1, "problems")] if rows else []
 
-    def _problem_lines(self, problem: Json) -> list[str]:
+    def _problem_lines(self, problem: ProblemJson) -> list[str]:
         first, *rest = self._wrap(problem["Text"])
         if problem["Remedy"]:
             rest += self._wrap(f"→ {problem['Remedy']}")
@@ -198,7 +206,7 @@ class StatusReport:
         )
 
 
-def _summarize_status(status: Json) -> str:
+def _summarize_status(status: StatusJson) -> str:
     """Only a failing service means "not working": after a failover, the services work although a node is down."""
     has_failing_service = any(service["Level"] == "error" for service in status["Services"])
     if status["Level"] == "error" and not has_failing_service:
@@ -218,7 +226,7 @@ def _fit_rows(rows: Sequence[Sequence[str]], height: int, noun: str) -> list[str
     return [*lines, f"… and {len(rows) - shown} more: add --no-trunc to list all {noun}"]
 
 
-def _format_task_count(service: Json) -> str:
+def _format_task_count(service: ServiceStatusJson) -> str:
     return f"{service['Ready']}/{service['Desired']}"
 
 
@@ -232,16 +240,17 @@ def _format_lag(seconds: float | None) -> str:
     return f"{seconds:.0f} s" if seconds < 120 else humanize_duration(seconds).lower()
 
 
-def _describe_serving(deploy: Mapping[str, Any]) -> list[str]:
+def _describe_serving(deploy: DeployStatusJson) -> list[str]:
     """Name what serves. A stack without running services, or a manager of version 0.3.0, has only the last deploy's commit."""
     serving = deploy.get("Serving")
     if not serving:
-        return [f"Commit: {describe_source(deploy)}"] if deploy.get("Source") else []
+        source = describe_source(deploy.get("Source"))
+        return [f"Commit: {source}"] if source else []
 
     lines = []
     for each in serving:
         services = f" in {', '.join(each['Services'])}" if len(serving) > 1 else ""
-        if source := describe_source(each):
+        if source := describe_source(each["Source"]):
             lines.append(f"Serving: commit {source}{services}")
         elif services or each["Revision"] != deploy["Revision"]:
             lines.append(f"Serving: revision {each['Revision']}{services}")

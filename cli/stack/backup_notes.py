@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
@@ -14,6 +14,10 @@ from cli.stack.node import DeployTargetNode
 from common.compose.errors import ComposeError
 from common.compose.names import StackContext
 from common.notation.backups import format_backup_label
+
+if TYPE_CHECKING:
+    from common.responses.backups import BackupSnapshotJson, BackupTargetJson
+    from common.responses.volumes import ClusterVolumeJson
 
 _VOLUMES_PATH = "/shoal/v1/volumes"
 
@@ -46,8 +50,10 @@ def _scheduled_targets(stack: str, volumes: Mapping[str, Any]) -> Iterator[tuple
 
 def _check_schedules(node: DeployTargetNode, targets: Mapping[str, str]) -> Iterator[str]:
     client = node.client
-    known = {target[field] for target in client.get(f"{_VOLUMES_PATH}/targets") for field in ("Name", "Repository")}
-    existing = {volume["Name"] for volume in client.get("/shoal/v1/cluster/volumes")}
+    stored: list[BackupTargetJson] = client.get(f"{_VOLUMES_PATH}/targets")
+    known = {name for target in stored for name in (target["Name"], target["Repository"])}
+    volumes: list[ClusterVolumeJson] = client.get("/shoal/v1/cluster/volumes")
+    existing = {volume["Name"] for volume in volumes}
     existing |= {volume["Name"] for volume in client.get("/volumes")["Volumes"] or ()}  # the cluster's list lags behind
     for target in dict.fromkeys(targets.values()):
         if target in known:
@@ -62,7 +68,7 @@ def _check_schedules(node: DeployTargetNode, targets: Mapping[str, str]) -> Iter
 
 def _describe_earlier_backups(client: DaemonClient, target: str, new_volumes: list[str]) -> Iterator[str]:
     try:
-        snapshots = client.post(f"{_VOLUMES_PATH}/snapshots", {"Target": target})
+        snapshots: list[BackupSnapshotJson] = client.post(f"{_VOLUMES_PATH}/snapshots", {"Target": target})
     except ApiError as error:
         yield f"failed to check backup target {target} for earlier backups: {error}"
         return

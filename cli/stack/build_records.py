@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.errors import ApiError
 from cli.compose.find import ComposeProject
@@ -19,6 +19,10 @@ from cli.stack.deployed_images import Image, find_release_time, read_deployed_im
 from cli.stack.images import target_image_name
 from cli.stack.node import DeployTargetNode
 from cli.stack.request import deploying_user, stack_api_path
+
+if TYPE_CHECKING:
+    from common.responses.builds import ImageBuildJson, ImageBuildsJson
+    from common.responses.stacks import RevisionJson
 
 
 class ServiceBuilds(NamedTuple):
@@ -53,7 +57,7 @@ class BuildRecords:
         node: DeployTargetNode,
         project: ComposeProject,
         inputs: BuildInputs,
-        revisions: Sequence[Mapping[str, Any]],
+        revisions: Sequence[RevisionJson],
     ) -> None:
         self._node = node
         self._project = project
@@ -66,7 +70,7 @@ class BuildRecords:
             return None
         image = target_image_name(self._node, self._project, name)
         try:
-            response = self._node.client.get(stack_api_path(self._project.name, "images"), image=image)
+            response: ImageBuildsJson = self._node.client.get(stack_api_path(self._project.name, "images"), image=image)
         except ApiError as error:
             if not is_older_manager_error(error):
                 raise
@@ -87,7 +91,7 @@ class BuildRecords:
         recorded = read_deployed_image(self._revisions[-1], name).build_inputs if self._revisions else ""
         return bool(recorded) and self._inputs.matches(name, recorded)
 
-    def _is_own(self, name: str, build: Mapping[str, str], latest: str) -> bool:
+    def _is_own(self, name: str, build: ImageBuildJson, latest: str) -> bool:
         """Return whether the build belongs to this checkout, and no later release has superseded it."""
         released_at = find_release_time(self._revisions, name)
         built_at = datetime.fromisoformat(build["At"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError, SilentExit
@@ -13,13 +13,16 @@ from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
 from cli.escape import echo, escape_control_chars
 from cli.show.prompt import ask_yes_or_no, is_interactive
-from cli.stack.plan import FieldChange, Plan, Step
 from common.composefile.project_paths import find_project_paths
 from common.fs.local_files import to_posix_path
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import SYMLINK, FileEntry, Listing, decode_listing, relative_name, scan_path
 from common.projectfiles.node_files import describe_missing_files
 from common.text.sizes import format_size
+
+if TYPE_CHECKING:
+    from common.responses.imports import ComposeImportJson, ImportedVolumeJson, ImportReportJson, ImportStatusJson
+    from common.responses.plans import FieldChange, Plan, Step
 
 POLL_INTERVAL = 0.3  # seconds
 RECONNECT_TIMEOUT = 60.0  # seconds
@@ -36,27 +39,22 @@ _STATE_DESCRIPTIONS = {
 _CONSEQUENCES = """The site is down from the stop of Compose's containers until the stack has passed its test.
 Files that containers wrote outside their volumes and mounts are not copied."""
 
-ImportStatus = dict[str, Any]
-
 
 def add_import_steps(client: DaemonClient, project: ComposeProject, plan: Plan) -> Plan:
     """Have the node check and measure a planned import, and add it to the plan. Raises CliError if it would be refused."""
     record = plan.get("Import")
     if not record:
         raise CliError("the cluster runs version 0.2.0, which cannot import: run `shoal cluster upgrade` first")
-    report = client.post(_ADVANCE_PATH, record)
+    report: ImportReportJson = client.post(_ADVANCE_PATH, record)
     if error := report.get("Error") or _compare_read_only_paths(project, record, report):
         raise CliError(f"cannot import project {plan['Name']}: {escape_control_chars(error)}")
 
-    fields: list[FieldChange] = []
-    for volume in record.get("Volumes", ()):
-        size = format_size(report["Sizes"][volume["Name"]], 3)
-        fields.append(
-            {"Name": "copy", "New": f"{volume['Title']} ({size}) from {', '.join(volume['Sources'].values())}"}
-        )
+    fields = [_describe_copy(volume, report) for volume in record.get("Volumes", ())]
     fields += [{"Name": "keep image", "New": image} for image in record.get("KeptImages", ())]
-    fields += [{"Name": "replace", "New": f"container {container['Name']}"} for container in record["Containers"]]
-    name = f"from Compose on node {record['NodeName']}"
+    fields += [
+        {"Name": "replace", "New": f"container {container.get('Name')}"} for container in record.get("Containers", ())
+    ]
+    name = f"from Compose on node {record.get('NodeName')}"
     step: Step = {"Kind": "import", "Name": name, "Action": "create", "Fields": fields, "Shown": fields}
     notes = [*map(escape_control_chars, plan.get("Notes") or ())]
     if project.options.name:
@@ -64,11 +62,17 @@ def add_import_steps(client: DaemonClient, project: ComposeProject, plan: Plan) 
     return {**plan, "Steps": [step, *plan["Steps"]], "Notes": notes}
 
 
-def _compare_read_only_paths(project: ComposeProject, record: dict[str, Any], report: dict[str, Any]) -> str:
+def _describe_copy(volume: ImportedVolumeJson, report: ImportReportJson) -> FieldChange:
+    size = report.get("Sizes", {}).get(volume.get("Name", ""), 0)
+    sources = ", ".join(volume.get("Sources", {}).values())
+    return {"Name": "copy", "New": f"{volume.get('Title')} ({format_size(size, 3)}) from {sources}"}
+
+
+def _compare_read_only_paths(project: ComposeProject, record: ComposeImportJson, report: ImportReportJson) -> str:
     locations = {path: location for location, path in find_project_paths(project.compose).by_source.items()}
     for source, encoded in report.get("ReadOnlyFiles", {}).items():
         files = decode_listing({name: FileEntry(*fields) for name, fields in encoded.items()})
-        location = locations[record["CheckoutPaths"][source]]
+        location = locations[record.get("CheckoutPaths", {})[source]]
         if problem := describe_missing_files(source, files, _scan_checkout(location, files)):
             return problem
     return ""
@@ -116,7 +120,8 @@ def _list_unaccepted(plan: Plan) -> list[str]:
 
 def has_active_import(client: DaemonClient, stack: str) -> bool:
     try:
-        return bool(client.get(_import_path(stack))["Active"])
+        status: ImportStatusJson = client.get(_import_path(stack))
+        return status["Active"]
     except ApiError as error:
         if error.status != 404:
             raise
@@ -140,7 +145,7 @@ def follow_import(client: DaemonClient, stack: str) -> None:
     echo(f"Imported project {stack}. Its data now changes only in the stack: do not start it with Compose.", err=True)
 
 
-def _wait_for_end(client: DaemonClient, stack: str) -> ImportStatus:
+def _wait_for_end(client: DaemonClient, stack: str) -> ImportStatusJson:
     shown = set()
     while (status := _fetch_status(client, stack))["Active"]:
         description = _STATE_DESCRIPTIONS.get(status["State"], status["State"])
@@ -152,11 +157,11 @@ def _wait_for_end(client: DaemonClient, stack: str) -> ImportStatus:
     return status
 
 
-def _fetch_status(client: DaemonClient, stack: str) -> ImportStatus:
+def _fetch_status(client: DaemonClient, stack: str) -> ImportStatusJson:
     deadline = client.clock.monotonic() + RECONNECT_TIMEOUT
     while True:
         try:
-            status: ImportStatus = client.get(_import_path(stack))
+            status: ImportStatusJson = client.get(_import_path(stack))
         except (ConnectError, ApiError) as error:
             if isinstance(error, ApiError) and error.status != 503:
                 raise

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.stack.request import stack_api_path
 from common.compose.images import code_input_key
+
+if TYPE_CHECKING:
+    from common.responses.stacks import RevisionJson, StackDetailJson
 
 Image = tuple[str, str]  # name and digest; the digest is "" if the image is in no registry
 
@@ -28,16 +31,17 @@ class DeployedImage(NamedTuple):
         return self.name, self.digest
 
 
-def fetch_revisions(client: DaemonClient, stack: str) -> list[dict[str, Any]]:
+def fetch_revisions(client: DaemonClient, stack: str) -> list[RevisionJson]:
     try:
-        return list(client.get(stack_api_path(stack))["Revisions"])
+        deployed: StackDetailJson = client.get(stack_api_path(stack))
+        return deployed["Revisions"]
     except ApiError as error:
         if error.status not in (403, 404):  # the command's own request reports a stack of another user
             raise
         return []
 
 
-def read_deployed_image(revision: Mapping[str, Any], name: str) -> DeployedImage:
+def read_deployed_image(revision: RevisionJson, name: str) -> DeployedImage:
     service = revision.get("Project", {}).get("services", {}).get(name, {})
     pin = revision.get("Images", {}).get(name, {})
     inputs = revision.get("BuildInputs", {})
@@ -47,7 +51,7 @@ def read_deployed_image(revision: Mapping[str, Any], name: str) -> DeployedImage
     return DeployedImage(service.get("image") or "", pin.get("Digest", ""), inputs.get(name, ""), code, commit)
 
 
-def find_release_time(revisions: Sequence[Mapping[str, Any]], name: str) -> datetime | None:
+def find_release_time(revisions: Sequence[RevisionJson], name: str) -> datetime | None:
     """Return when the service got its current image, or None if it is not deployed."""
     released_at = None
     for revision in reversed(revisions):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -15,6 +15,9 @@ from cli.stack.progress import read_progress
 from cli.stack.request import stack_api_path
 from cli.stack.task_logs import read_log_tail
 from common.reasons import VOLUME_WAITS, Reason
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackDetailJson
 
 MAX_DETAILED_SERVICES = 3
 
@@ -90,7 +93,7 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
         yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
         return
     stack = _fetch_history(client, failed.stack)
-    is_commit = _is_followed_commit(stack)
+    is_commit = stack is not None and _is_followed_commit(stack)
     retry = f"run `shoal stack sync --force {failed.stack}`" if is_commit else "run `shoal up` again"
     logs = f"For all logs, run `{_logs_command(failed.stack, first)}`."
     cause = read_update_reason(first.service or {}) if _was_rolled_back(first) else first.health.cause
@@ -108,7 +111,7 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
         yield f"Next: fix the cause, then {retry}. {logs}"
 
     is_restored = all(map(_was_rolled_back, deployed)) and not failed.updated
-    if not is_restored and _has_good_revision(stack):
+    if not is_restored and stack is not None and _has_good_revision(stack):
         yield f"To return the whole stack to its last good revision, run `shoal rollback {failed.stack}`."
 
 
@@ -119,17 +122,18 @@ def _logs_command(stack: str, failure: ServiceFailure) -> str:
     return f"shoal compose -p {stack} logs {failure.key}"  # the derived name would mean nothing to the user
 
 
-def _fetch_history(client: DaemonClient, stack: str) -> dict[str, Any]:
+def _fetch_history(client: DaemonClient, stack: str) -> StackDetailJson | None:
     with suppress(CliError):
-        return dict(client.get(stack_api_path(stack), projects=0))
-    return {}
+        deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
+        return deployed
+    return None
 
 
-def _is_followed_commit(stack: dict[str, Any]) -> bool:
+def _is_followed_commit(stack: StackDetailJson) -> bool:
     current = [entry for entry in stack.get("History", ()) if entry["Number"] == stack["Revision"]]
     return "Follow" in stack and any(entry["Build"] for entry in current)
 
 
-def _has_good_revision(stack: dict[str, Any]) -> bool:
+def _has_good_revision(stack: StackDetailJson) -> bool:
     """Return whether the newest revision is not the only one that may have worked. Earlier releases recorded no status."""
     return any(revision.get("Status", "") in ("succeeded", "") for revision in stack.get("Revisions", [])[:-1])

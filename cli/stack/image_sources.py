@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from enum import Enum, auto
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -37,11 +37,14 @@ from cli.stack.images import (
     target_image_name,
 )
 from cli.stack.node import DeployTargetNode
-from cli.stack.plan import Plan
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import normalize_image_name
 from common.compose.images import UNBUILT_DIGEST, code_input_key
 from common.notation.references import split_image_reference
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
+    from common.responses.stacks import RevisionJson
 
 _LOCAL_POLICIES = ("never", "missing", "if_not_present")
 _MAX_CONCURRENT_LOOKUPS = 8  # by default, sshd allows 10 sessions on a shared login
@@ -107,8 +110,8 @@ def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags
     plan = _request_plan(node, project, expected | repeated, flags)
     for step in plan["Steps"]:
         for field in (*step.get("Fields", ()), *step.get("Shown", ())):
-            if UNBUILT_DIGEST in field.get("New", ""):
-                field["New"] = field["New"].replace(f"@{UNBUILT_DIGEST}", " (to be built)")
+            if UNBUILT_DIGEST in (value := field.get("New", "")):
+                field["New"] = value.replace(f"@{UNBUILT_DIGEST}", " (to be built)")
 
     if unfetched := selection.describe_unfetched():
         plan["Notes"] = [*(plan.get("Notes") or ()), *unfetched]
@@ -323,7 +326,7 @@ class _ImageSelection:
         return BuildRecords(self._node, self._project, self.inputs, self._revisions)
 
     @cached_property
-    def _revisions(self) -> list[dict[str, Any]]:
+    def _revisions(self) -> list[RevisionJson]:
         return fetch_revisions(self._node.client, self._project.name)
 
 

@@ -6,7 +6,7 @@ import os
 import posixpath
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -17,6 +17,9 @@ from common.compose.variables import DOTENV, StoredVariables, split_variable_key
 from common.composefile.env_files import EnvFile, find_env_files
 from common.errors import InvalidArgument
 from common.fs.local_files import to_posix_path
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackSummaryJson
 
 
 class ImportTarget(NamedTuple):
@@ -104,7 +107,8 @@ def _list_project_env_files(stack: str, stored: StoredVariables) -> dict[str, li
 def _list_deployed_env_files(client: DaemonClient, stack: str) -> set[str]:
     """Return the env files of the last deploy's services, without those that it read for interpolation."""
     try:
-        origin = client.get(stack_api_path(stack), summary=1).get("Origin") or {}
+        summary: StackSummaryJson = client.get(stack_api_path(stack), summary=1)
+        origin = summary.get("Origin") or {}
     except ApiError as error:
         if error.status != 404:
             raise

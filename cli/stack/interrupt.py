@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from cli.api.client import DaemonClient
 from cli.escape import echo
 from cli.names.actions import stop_services_and_wait
 from cli.names.services import Service
-from cli.stack.plan import Plan
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 
 def find_services_to_stop(client: DaemonClient, plan: Plan) -> list[Service]:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.compose.find import ComposeProject
-from cli.stack.plan import Plan
 from cli.stack.source import is_committed_file, is_untracked_file
 from common.composefile.contents import SECTIONS
 from common.fs.local_git import find_work_tree
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan, Step
 
 
 def list_secret_files(project: ComposeProject) -> dict[str, str]:
@@ -41,5 +42,5 @@ def describe_replaced_secrets(project: ComposeProject, plan: Plan) -> list[str]:
     ]
 
 
-def _changes_content(step: Mapping[str, Any]) -> bool:
+def _changes_content(step: Step) -> bool:
     return any(field["Name"] == "content" for field in step.get("Fields") or ())

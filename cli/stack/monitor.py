@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from contextlib import closing
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.clock import Clock
@@ -21,11 +21,13 @@ from cli.service.health import (
 from cli.show.status_area import StatusLines
 from cli.show.units import humanize_duration
 from cli.stack.changes import StackWatch
-from cli.stack.plan import Plan, Step
 from cli.stack.progress import RevisionConvergence, read_progress
 from cli.stack.task_logs import SlowStartLogs
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan, Step
 
 MIN_HEALTH_REFRESH_INTERVAL = 0.05  # seconds
 MAX_HEALTH_REFRESH_INTERVAL = 1.0  # seconds; health also changes as time passes, which the watch stream reports late

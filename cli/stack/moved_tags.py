@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from cli.api.errors import ApiError
 from cli.escape import escape_control_chars
 from cli.show.prompt import ask_yes_or_no, is_interactive
-from cli.stack.plan import Plan
+from cli.stack.plan import read_deploy_error
 from cli.stack.request import DeploymentBody
 from common.compose.images import ASK_FOR_DATA, KEEP_FOR_DATA, KEEP_OFFICIAL
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 _QUESTION = """A new image may convert the service's data, which a rollback does not undo.
 Use the new image? Otherwise, the deploy continues with the current one."""
@@ -22,7 +26,7 @@ def deploy_confirming_moved_tags(deploy: Callable[[DeploymentBody], Plan], body:
     try:
         return deploy({**body, "MovedTags": ASK_FOR_DATA})
     except ApiError as error:
-        moved = error.response_body.get("MovedTags") if isinstance(error.response_body, dict) else None
+        moved = read_deploy_error(error).get("MovedTags")
         if not moved:
             raise
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
@@ -16,6 +16,11 @@ from common.composefile.normalize import LocalNode
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from common.projectfiles.deployed import DeployedPaths
 
+if TYPE_CHECKING:
+    from common.responses.nodes import FileStampJson
+    from common.responses.project_files import DeployedPathsJson
+    from common.responses.stacks import StackSummaryJson
+
 
 class DeployTargetNode:
     """Caches a node's info. Create a new instance for each deployment, because the cluster may have changed."""
@@ -25,13 +30,14 @@ class DeployTargetNode:
         self._visible_paths: dict[str, bool] = {}
         self._stamps_before_request: dict[str, str] = {}
         self._deployed_paths: dict[str, DeployedPaths] = {}
-        self._summaries: dict[str, dict[str, Any]] = {}
+        self._summaries: dict[str, StackSummaryJson] = {}
 
-    def fetch_stack_summary(self, stack: str) -> dict[str, Any]:
+    def fetch_stack_summary(self, stack: str) -> StackSummaryJson:
         """Return the stack as it was before this deployment, or {} if it is new."""
         if stack not in self._summaries:
             try:
-                self._summaries[stack] = self.client.get(CLUSTER_PATH + object_path("stacks", stack), summary=1)
+                summary: StackSummaryJson = self.client.get(CLUSTER_PATH + object_path("stacks", stack), summary=1)
+                self._summaries[stack] = summary
             except ApiError as error:
                 if error.status >= 500:  # the stack may exist
                     raise
@@ -86,7 +92,8 @@ class DeployTargetNode:
 
     def _fetch_deployed_paths(self, stack: str) -> DeployedPaths:
         try:
-            return DeployedPaths.from_json(self.client.get(_deployed_paths_target(stack)))
+            paths: DeployedPathsJson = self.client.get(_deployed_paths_target(stack))
+            return DeployedPaths.from_json(paths)
         except ApiError as error:
             if error.status != 404:
                 raise
@@ -126,7 +133,8 @@ class DeployTargetNode:
     def _sees_path(self, path: str) -> bool:
         before = self._stamps_before_request.get(path) or read_file_stamp(path)
         try:
-            return self.client.get(FILE_STAMP_PATH, file=path)["Stamp"] in {before, read_file_stamp(path)} - {""}
+            response: FileStampJson = self.client.get(FILE_STAMP_PATH, file=path)
+            return response["Stamp"] in {before, read_file_stamp(path)} - {""}
         except ApiError:  # a restricted user
             return False
 

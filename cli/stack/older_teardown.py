@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.names.older_managers import is_older_manager_error, stop_one_by_one
 from cli.names.services import Service, compose_service_name
-from cli.stack.plan import Plan
 from cli.stack.request import stack_api_path
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
+    from common.responses.stacks import StackDetailJson
 
 
 def remove_step_by_step(client: DaemonClient, stack: str, body: dict[str, Any], listed: list[Service]) -> Plan:
     """Stop the `listed` services that need an order or a timeout, which the removal itself lacks. Then remove them all."""
     early = [service for service in listed if body["Timeout"] is not None or service["Spec"].get("DependsOn")]
     if early and "Directory" in body:
-        origins = client.get(stack_api_path(stack)).get("Directories") or {}
+        deployed: StackDetailJson = client.get(stack_api_path(stack))
+        origins = deployed.get("Directories") or {}
         kept = {key for key, directory in origins.items() if directory != body["Directory"]} - {*body["Declared"]}
         early = [service for service in early if compose_service_name(service) not in kept]
     stop_one_by_one(client, early, body["Timeout"])
@@ -32,7 +36,10 @@ def _remove_services(client: DaemonClient, stack: str, body: dict[str, Any]) -> 
     path = stack_api_path(stack, "services")
     query = {"service": body["Services"], "volumes": body["Volumes"], "anonymous-volumes": body["AnonymousVolumes"]}
     try:
-        steps = client.delete(path, service=body["Dependents"])["Steps"] if body["Dependents"] else []
+        steps = []
+        if body["Dependents"]:
+            dependents: Plan = client.delete(path, service=body["Dependents"])
+            steps = dependents["Steps"]
         plan: Plan = client.delete(path, **query)
     except ApiError as error:
         if not is_older_manager_error(error):

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.escape import echo, escape_control_chars
 from common.text.addresses import join_host_port
+
+if TYPE_CHECKING:
+    from common.responses.services import PinListingJson
 
 PINS_PATH = "/shoal/v1/cluster/pins"
 _MAX_LISTED_NODES = 5
@@ -18,12 +21,12 @@ _MAX_LISTED_NODES = 5
 def print_data_warnings(client: DaemonClient, stack: str) -> None:
     """Print the warnings that need running tasks, because only their nodes know which volumes the images declare."""
     try:
-        warnings = client.get(PINS_PATH, stack=stack)["Warnings"]
+        listing: PinListingJson = client.get(PINS_PATH, stack=stack)
     except ApiError as error:
         if error.status not in (403, 404):  # older releases lack this endpoint
             raise
         return
-    for warning in warnings:
+    for warning in listing["Warnings"]:
         echo(f"WARNING: {escape_control_chars(warning)}", err=True)
 
 

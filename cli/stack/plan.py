@@ -4,56 +4,19 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any, NotRequired, TypedDict
+from typing import TYPE_CHECKING, cast
 
+from cli.api.errors import ApiError
 from cli.escape import echo, escape_control_chars
 from cli.show.style import colorize, should_use_color
+
+if TYPE_CHECKING:
+    from common.responses.plans import DeployErrorJson, Plan, Step
 
 _RERUN = "again"  # pseudo-action for an unchanged service whose exited tasks rerun
 _ACTION_MARKERS = {"create": ("+", "green"), "update": ("~", "yellow"), "remove": ("-", "red"), _RERUN: (">", "yellow")}
 _ACTION_SUMMARIES = {"create": "to create", "update": "to change", "remove": "to remove", _RERUN: "to run again"}
 _MAX_VALUE_LENGTH = 200  # characters
-
-
-class FieldChange(TypedDict):
-    Name: str
-    DisplayName: NotRequired[str]  # the current spelling of a renamed field
-    Old: NotRequired[str]
-    New: NotRequired[str]
-
-
-class Step(TypedDict):
-    """Describes the action for one object: create, update, remove or keep."""
-
-    Kind: str
-    Name: str
-    Action: str
-    Key: NotRequired[str]  # the location in the compose file, such as "services.web"
-    Fields: NotRequired[list[FieldChange]]
-    Shown: NotRequired[list[FieldChange]]  # the fields to display
-    Restarts: NotRequired[int]
-    Order: NotRequired[str]
-    OrderReason: NotRequired[str]
-    PreviousOrder: NotRequired[str]
-    FailureAction: NotRequired[str]
-    First: NotRequired[int]  # the number of canary tasks
-    Why: NotRequired[list[str]]  # the fields that cause the restarts
-    Trouble: NotRequired[str]  # a scheduling error
-
-
-class Plan(TypedDict):
-    """Keeps the API's format, so that `--json` also prints the fields of newer managers."""
-
-    Name: str
-    Changed: bool
-    Steps: list[Step]
-    Revision: NotRequired[int]
-    Notes: NotRequired[list[str]]
-    IndirectRestarts: NotRequired[dict[str, int]]  # the notes explain them
-    NoStart: NotRequired[bool]
-    RestoredVariables: NotRequired[list[str]]
-    Import: NotRequired[dict[str, Any]]  # a ComposeImport
-    Variables: NotRequired[dict[str, str]]  # the source of each, added by the client
 
 
 def format_variable_sources(plan: Plan) -> list[str]:
@@ -98,17 +61,18 @@ def _format_step(action: str, step: Step) -> Iterator[str]:
         yield f"    {name:<{width}}  {change}"
     if restarts := step.get("Restarts"):
         tasks = "1 task" if restarts == 1 else f"{restarts} tasks"
-        first = f", {step['First']} of them first" if step.get("First") else ""
+        canaries = step.get("First")
+        first = f", {canaries} of them first" if canaries else ""
         restart_text = f"will restart{first}: {', '.join(map(escape_control_chars, step.get('Why') or []))}"
         yield f"    {tasks} {'exited and will run again' if action == _RERUN else restart_text}"
         if step.get("Order"):
-            yield f"    order: {_format_order(step)}; on failure: {step['FailureAction']}"
+            yield f"    order: {_format_order(step)}; on failure: {step.get('FailureAction', '')}"
     if error := step.get("Trouble"):
         yield f"    {colorize(error, 'red') if should_use_color() else error}"
 
 
 def _format_order(step: Step) -> str:
-    text = step["Order"]
+    text = step.get("Order", "")
     if previous := step.get("PreviousOrder"):
         text += f" (was {previous})"
     if reason := step.get("OrderReason"):
@@ -129,3 +93,9 @@ def print_plan_notes(plan: Plan) -> None:
     """Print the managers' notes about the compose file to stderr."""
     for note in plan.get("Notes") or ():
         echo(note, err=True)
+
+
+def read_deploy_error(error: ApiError) -> DeployErrorJson:
+    if isinstance(error.response_body, dict):
+        return cast("DeployErrorJson", error.response_body)
+    return {"message": error.reason}

@@ -6,11 +6,13 @@ import json
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import click
 
-from cli.stack.plan import FieldChange, Plan, Step
+if TYPE_CHECKING:
+    from common.responses.plans import FieldChange, Plan, Step
+
 
 MASK = "***"
 _SIDES: tuple[Literal["Old", "New"], ...] = ("Old", "New")
@@ -47,7 +49,7 @@ def _mask_step(step: Step, secrets: Collection[str], hidden: Collection[str]) ->
     masked = step.copy()
     for key in ("Fields", "Shown"):
         if key in step:
-            masked[key] = [_mask_field(field, secrets, hidden) for field in step[key]]
+            masked[key] = [_mask_field(field, secrets, hidden) for field in step.get(key, ())]
     return masked
 
 
@@ -56,15 +58,15 @@ def _mask_field(field: FieldChange, secrets: Collection[str], hidden: Collection
     is_hidden = not is_public and any(_reveals_value(field.get(side, ""), hidden) for side in _SIDES)
     masked = field.copy()
     for side in _SIDES:
-        if not field.get(side):
+        text = field.get(side)
+        if not text:
             continue
         if is_hidden or _VARIABLE_FIELD.fullmatch(field["Name"]):
             masked[side] = MASK
         elif _COMMAND_FIELD.fullmatch(field["Name"]):
             for secret in secrets:
-                masked[side] = masked[side].replace(secret, MASK)
-            if _reveals_value(masked[side], secrets):
-                masked[side] = MASK
+                text = text.replace(secret, MASK)
+            masked[side] = MASK if _reveals_value(text, secrets) else text
     return masked
 
 

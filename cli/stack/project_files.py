@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
@@ -14,7 +14,6 @@ from cli.escape import echo, escape_control_chars
 from cli.show.progress import with_progress_bar
 from cli.stack.differences import CheckoutDifference
 from cli.stack.node import DeployTargetNode
-from cli.stack.plan import FieldChange, Plan, Step
 from cli.stack.renamed_directory import check_directory_not_renamed
 from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.names import Sections
@@ -29,6 +28,10 @@ from common.projectfiles.listing import DIRECTORY
 from common.projectfiles.mounts import plan_project_paths
 from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH
 from common.text.sizes import format_size
+
+if TYPE_CHECKING:
+    from common.responses.plans import FieldChange, Plan, Step
+    from common.responses.project_files import FileCheckJson
 
 _FIND_DIRECTORIES_PATH = "/shoal/v1/directories/nodes"  # common/protocol/project_files_api.py imports the model
 _DIRECTORIES_PER_REQUEST = 16  # keeps the URL within the daemon's limit
@@ -101,7 +104,9 @@ class ProjectFileSender:
         for start in range(0, len(self._plan.new_volumes), _DIRECTORIES_PER_REQUEST):
             sources = self._plan.new_volumes[start : start + _DIRECTORIES_PER_REQUEST]
             try:
-                nodes = self._client.get(_FIND_DIRECTORIES_PATH, directory=[source.location for source in sources])
+                nodes: dict[str, list[str]] = self._client.get(
+                    _FIND_DIRECTORIES_PATH, directory=[source.location for source in sources]
+                )
             except ApiError as error:
                 if error.status == 403:  # a deploy user, who cannot mount a node's directory
                     return
@@ -109,11 +114,12 @@ class ProjectFileSender:
             for source in sources:
                 check_not_on_nodes(source, [*map(escape_control_chars, nodes.get(source.location, ()))])
 
-    def _check(self, request: dict[str, Any]) -> Any:
+    def _check(self, request: dict[str, Any]) -> FileCheckJson:
         origin = self._node.fetch_stack_summary(self._stack).get("Origin")
-        if origin and origin["Directory"] != self._directory:
+        if origin and origin.get("Directory") != self._directory:
             request = {**request, "IsOtherDirectory": True}
-        return self._client.post_compressed(f"{self._files_path}/check", request)
+        response: FileCheckJson = self._client.post_compressed(f"{self._files_path}/check", request)
+        return response
 
     def upload(self) -> None:
         for delivery in self._plan.deliveries:

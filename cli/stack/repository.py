@@ -5,13 +5,15 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.compose.find import ComposeProject
 from common.fs.local_git import find_work_tree, query_git, read_head_commit
 from common.text.commits import SHORT_COMMIT_LENGTH
+
+if TYPE_CHECKING:
+    from common.responses.stacks import SourceJson
 
 _URL = re.compile(r"[\w+]+://(?:[^/]*@)?(?P<host>[^/:]+)(?::\d+)?/(?P<path>.*)")
 _SCP_ADDRESS = re.compile(r"(?:[^/]*@)?(?P<host>[^/:]{2,}):(?!//)(?P<path>.*)")
@@ -43,7 +45,7 @@ def has_commit(directory: str, commit: str) -> bool:
     return bool(query_git(Path(directory), "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"))
 
 
-def describe_missing_commit(project: ComposeProject, source: Mapping[str, Any] | None) -> str:
+def describe_missing_commit(project: ComposeProject, source: SourceJson | None) -> str:
     """Return a warning if the deployed commit, the RevisionSource `source`, is not in the history of the checkout's."""
     if not source:
         return ""

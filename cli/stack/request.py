@@ -7,7 +7,7 @@ import getpass
 from collections.abc import Mapping
 from functools import cache, partial
 from socket import gethostname
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path, with_query
@@ -21,7 +21,7 @@ from cli.stack.guard.sources import with_sources
 from cli.stack.local_secrets import describe_replaced_secrets, list_secret_files, mark_untracked_secrets
 from cli.stack.node import DeployTargetNode
 from cli.stack.origin import describe_origin
-from cli.stack.plan import Plan
+from cli.stack.plan import read_deploy_error
 from cli.stack.project_files import ProjectFileSender
 from cli.stack.repository import find_project_id
 from cli.stack.shared_images import find_image_building_services, with_built_image_mounts
@@ -32,6 +32,9 @@ from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.composefile.templates import build_variable_templates
+
+if TYPE_CHECKING:
+    from common.responses.plans import ComposeErrorJson, Plan
 
 STACKS_PATH = "/shoal/v1/cluster/stacks"
 DeploymentBody = dict[str, Any]  # JSON form of a Deployment
@@ -168,7 +171,7 @@ def _may_replace_secrets(node: DeployTargetNode, project: ComposeProject) -> boo
     if project.is_followed or not list_secret_files(project):
         return False
     origin = node.fetch_stack_summary(project.name).get("Origin")
-    return bool(origin and origin["Directory"] != project.files.directory)
+    return bool(origin and origin.get("Directory") != project.files.directory)
 
 
 def _post_deployment(
@@ -193,7 +196,7 @@ def _post_deployment(
             raise CliError(
                 "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
             ) from None
-        errors = error.response_body.get("Faults") if isinstance(error.response_body, dict) else None
+        errors = read_deploy_error(error).get("Faults")
         if not errors:
             raise
         raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
@@ -205,6 +208,6 @@ def _with_notes(plan: Plan, notes: list[str]) -> Plan:
     return {**plan, "Notes": [*(plan.get("Notes") or ()), *notes]} if notes else plan
 
 
-def _parse_compose_error(entry: dict[str, str]) -> ComposeError:
+def _parse_compose_error(entry: ComposeErrorJson) -> ComposeError:
     path, _, message = entry["Message"].partition(": ")
     return ComposeError(path, message, at=entry["Where"])

@@ -7,7 +7,7 @@ deployed is still used, so that `compose build` or `pull` followed by `compose r
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.compose.find import ComposeProject
@@ -18,6 +18,9 @@ from cli.stack.shared_images import find_image_building_services, normalize_imag
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 from common.text.image_reference import parse_reference
+
+if TYPE_CHECKING:
+    from common.responses.stacks import RevisionJson
 
 
 def replace_rolled_back_images(
@@ -60,9 +63,9 @@ def fetch_running_images(client: DaemonClient, project: ComposeProject) -> Itera
             yield keys[spec["Name"]], _normalize((name, digest))
 
 
-def _recorded_images(revisions: list[dict[str, Any]], key: str) -> Iterator[Image]:
+def _recorded_images(revisions: list[RevisionJson], key: str) -> Iterator[Image]:
     for revision in revisions:
-        if service := revision["Project"]["services"].get(key):
+        if service := revision.get("Project", {}).get("services", {}).get(key):
             digest = revision.get("Images", {}).get(key, {}).get("Digest", "")
             yield _normalize((service.get("image", ""), digest))
 

@@ -6,7 +6,7 @@ import io
 import os
 from collections.abc import Iterable
 from contextlib import redirect_stderr
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -30,6 +30,9 @@ from common.composefile.env_files import EnvFile, find_env_files
 from common.composefile.interpolate import escape_dollars
 from common.composefile.load import MergedComposeFiles
 from common.composefile.reader import ProjectFileReader
+
+if TYPE_CHECKING:
+    from common.responses.imports import ProjectEnvFilesJson
 
 _ENV_FILES_PATH = "/shoal/v1/imports/env-files"  # common/protocol/compose_import_api.py imports the model
 
@@ -131,15 +134,15 @@ class ServerEnvFiles:
             )
         return entry._replace(text=escape_dollars(known[entry.name]))
 
-    def _fetch(self, *files: str) -> dict[str, Any]:
+    def _fetch(self, *files: str) -> ProjectEnvFilesJson:
         """Return a ProjectEnvFiles. The plan reports an older cluster, and a project that is missing or ambiguous."""
         try:
-            found = self._client.get(_ENV_FILES_PATH, name=self._stack, file=[*files])
+            found: list[ProjectEnvFilesJson] = self._client.get(_ENV_FILES_PATH, name=self._stack, file=[*files])
         except ApiError as error:
             if error.status != 404:
                 raise
             return {}
-        return dict(found[0]) if found else {}
+        return found[0] if found else {}
 
 
 def _parse_raw(text: str) -> dict[str, str]:

@@ -6,12 +6,15 @@ import time
 from collections.abc import Collection
 from contextlib import suppress
 from threading import Timer
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.escape import echo, escape_control_chars
 from cli.show.request_counts import format_request_counts
+
+if TYPE_CHECKING:
+    from common.responses.status import StatusJson
 
 STATUS_PATH = "/shoal/v1/cluster/status"
 STARTUP_TIME = 5.0  # seconds for applications to open their ports
@@ -40,32 +43,37 @@ def report_release(client: DaemonClient, stack: str, names: Collection[str]) -> 
     return _print_warnings(status, names)
 
 
-def _print_warnings(status: dict[str, Any], names: Collection[str]) -> list[str]:
+def _print_warnings(status: StatusJson, names: Collection[str]) -> list[str]:
     warnings = _format_warnings(status, names)
     for warning in warnings:
         echo(warning, err=True)
     return warnings
 
 
-def _fetch_verdict(client: DaemonClient, **query: object) -> dict[str, Any] | None:
+def _fetch_status(client: DaemonClient, **query: object) -> StatusJson:
+    status: StatusJson = client.get(STATUS_PATH, **query)
+    return status
+
+
+def _fetch_verdict(client: DaemonClient, **query: object) -> StatusJson | None:
     try:
         return _wait_for_request_verdict(client, query)
     except ApiError:
         return None  # an earlier release lacks the endpoint, or the stack was removed; the deploy itself has succeeded
 
 
-def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) -> dict[str, Any]:
+def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) -> StatusJson:
     deadline = client.clock.monotonic() + REQUEST_CHECK_TIMEOUT
-    status: dict[str, Any] = client.get(STATUS_PATH, **query)
+    status = _fetch_status(client, **query)
     if status.get("CheckingRequests"):
         echo(f"Requests have been failing; waiting up to {REQUEST_CHECK_TIMEOUT:.0f}s for them to recover", err=True)
     while status.get("CheckingRequests") and client.clock.monotonic() < deadline:
         client.clock.sleep(REQUEST_POLL_INTERVAL)
-        status = client.get(STATUS_PATH, **query)
+        status = _fetch_status(client, **query)
     return status
 
 
-def _format_warnings(status: dict[str, Any], names: Collection[str]) -> list[str]:
+def _format_warnings(status: StatusJson, names: Collection[str]) -> list[str]:
     warnings = []
     for problem in status["Problems"]:
         is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
@@ -89,7 +97,7 @@ def warn_until_disconnected(client: DaemonClient, stack: str, names: Collection[
         while True:
             time.sleep(FOREGROUND_POLL_INTERVAL)
             try:
-                current = _format_warnings(client.get(STATUS_PATH, stack=stack), names=())
+                current = _format_warnings(_fetch_status(client, stack=stack), names=())
             except ApiError:
                 continue  # the managers may be electing a leader
 

@@ -9,7 +9,7 @@ import io
 import sys
 from collections.abc import Iterable
 from contextlib import redirect_stderr
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
@@ -29,6 +29,9 @@ from cli.stack.split_variables import find_split_variables
 from cli.stack.variables import fetch_stored_variables, warn_about_env_files
 from common.composefile.load import MergedComposeFiles
 from common.fs.local_git import describe_unreadable_repository
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackSummaryJson
 
 
 def load_and_announce_project(
@@ -87,21 +90,21 @@ def confirm_project_origin(node: DeployTargetNode, project: ComposeProject) -> N
     confirm_differences(differences, prompt=prompt)
 
 
-def _is_other_clone(project: ComposeProject, deployed: dict[str, Any]) -> bool:
+def _is_other_clone(project: ComposeProject, deployed: StackSummaryJson) -> bool:
     """Return whether the last deploy read the same compose files in another checkout of this repository."""
     origin = deployed.get("Origin")
-    if not origin or origin["Directory"] == project.files.directory:
+    if not origin or origin.get("Directory", "") == project.files.directory:
         return False
-    if deployed_id := deployed.get("ProjectIDs", {}).get(origin["Directory"]):
+    if deployed_id := deployed.get("ProjectIDs", {}).get(origin.get("Directory", "")):
         return bool(deployed_id == find_project_id(project))
 
     # Followed repositories and versions before 0.4.0 record no ID.
     source = deployed.get("Source")
-    has_same_files = {*origin["Files"], ".env"} == {*project.files.names, ".env"}
+    has_same_files = {*origin.get("Files", ()), ".env"} == {*project.files.names, ".env"}
     return bool(source and has_same_files and has_commit(project.compose.directory, source["Commit"]))
 
 
-def _find_missing_commit(project: ComposeProject, deployed: dict[str, Any]) -> list[CheckoutDifference]:
+def _find_missing_commit(project: ComposeProject, deployed: StackSummaryJson) -> list[CheckoutDifference]:
     """Report a checkout that is behind the stack. Users can amend or leave the commits that they deployed themselves."""
     origin = deployed.get("Origin") or {}
     is_own_deploy = origin.get("Directory") == project.files.directory and deployed.get("By") == deploying_user()
@@ -124,7 +127,7 @@ def confirm_origin(
 
 
 def _find_other_files(
-    deployed: dict[str, Any], stack: str, files: ProjectFiles, services: Iterable[str], verb: str, *, prompt: bool
+    deployed: StackSummaryJson, stack: str, files: ProjectFiles, services: Iterable[str], verb: str, *, prompt: bool
 ) -> list[CheckoutDifference]:
     texts = [_describe_origin_change(deployed, stack, files)]
     if prompt and is_interactive():
@@ -132,14 +135,16 @@ def _find_other_files(
     return [CheckoutDifference(escape_control_chars(text)) for text in texts if text]
 
 
-def _describe_origin_change(deployed: dict[str, Any], stack: str, files: ProjectFiles) -> str:
+def _describe_origin_change(deployed: StackSummaryJson, stack: str, files: ProjectFiles) -> str:
     origin = deployed.get("Origin")
-    if not origin or (last := ProjectFiles(origin["Directory"], tuple(origin["Files"]))) == files:
+    if not origin or (last := ProjectFiles(origin.get("Directory", ""), tuple(origin.get("Files", ())))) == files:
         return ""
     return f"Stack {stack} was last deployed from {last}, but this command uses {files}."
 
 
-def _describe_takeover(deployed: dict[str, Any], stack: str, directory: str, services: Iterable[str], verb: str) -> str:
+def _describe_takeover(
+    deployed: StackSummaryJson, stack: str, directory: str, services: Iterable[str], verb: str
+) -> str:
     origins: dict[str, str] = deployed.get("Directories") or {}
     if not (affected := [key for key in services if origins.get(key, directory) != directory]):
         return ""

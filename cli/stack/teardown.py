@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
@@ -16,10 +16,13 @@ from cli.names.volumes import fetch_cluster_volumes
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.older_teardown import remove_step_by_step
-from cli.stack.plan import Plan, Step, print_plan_notes
+from cli.stack.plan import print_plan_notes
 from cli.stack.request import stack_api_path
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.compose.service_names import display_service_name, is_pre_start_job
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan, Step
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
 CONTAINER_REMOVAL_TIMEOUT = 60.0  # seconds for the node to delete the containers after the last task has stopped
@@ -79,7 +82,7 @@ def remove_services(
 def _confirm_volume_deletion(client: DaemonClient, stack: str, body: dict[str, Any]) -> None:
     """Name the volumes that the removal `body` would delete. Raises SilentExit if the user declines."""
     try:
-        plan = client.post(stack_api_path(stack, "down/plan"), body)
+        plan: Plan = client.post(stack_api_path(stack, "down/plan"), body)
         names = [step["Name"] for step in plan["Steps"] if step["Kind"] == "volume"]
         verb = "deletes"
     except ApiError as error:
@@ -105,7 +108,7 @@ def _guess_stack_volumes(client: DaemonClient, stack: str) -> list[str]:
 
 def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], listed: list[Service]) -> None:
     try:
-        plan = client.post(stack_api_path(stack, "down"), body)
+        plan: Plan = client.post(stack_api_path(stack, "down"), body)
     except ApiError as error:
         if not is_older_manager_error(error):
             raise

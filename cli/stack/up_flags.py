@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -15,11 +15,13 @@ from cli.service.health import ServiceHealth, fetch_service_health
 from cli.stack.logs import LOG_DRAIN_DELAY
 from cli.stack.monitor import DeploymentMonitor
 from cli.stack.node import DeployTargetNode
-from cli.stack.plan import Plan, Step
 from cli.stack.request import DeploymentBody, send_deployment
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, is_pre_start_job
 from common.composefile.normalize import drop_dependencies
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan, Step
 
 PULL_POLICIES = ("always", "missing", "never")
 

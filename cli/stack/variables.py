@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
@@ -24,6 +25,9 @@ from common.composefile.project_variables import env_file_name
 from common.composefile.variable_uses import find_variable_uses
 from common.errors import InvalidArgument
 
+if TYPE_CHECKING:
+    from common.responses.variables import StoredVariablesJson
+
 # An invalid name, another user's stack, and an older release. A deploy reports those that matter.
 _STATUSES_WITHOUT_VARIABLES = (400, 403, 404)
 
@@ -33,7 +37,8 @@ def stored_values_path(stack: str) -> str:
 
 
 def require_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:
-    return StoredVariables.from_json(client.get(stored_values_path(stack)))
+    stored: StoredVariablesJson = client.get(stored_values_path(stack))
+    return StoredVariables.from_json(stored)
 
 
 def fetch_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:

@@ -10,10 +10,13 @@ import hashlib
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from common.compose.ciphertext import has_ciphertext
 from common.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from common.responses.variables import StoredVariablesJson
 
 MAX_VARIABLES = 500  # per stack
 MAX_NAME_LENGTH = 128
@@ -92,9 +95,9 @@ class StoredVariables(NamedTuple):
     former: Mapping[str, Mapping[str, Any]] = {}
 
     @classmethod
-    def from_json(cls, body: Mapping[str, Any]) -> StoredVariables:
+    def from_json(cls, body: StoredVariablesJson) -> StoredVariables:
         if not isinstance(body.get("Values"), dict):  # 0.3.0 returns only the values
-            return cls(body, inherited=None)
+            return cls(cast("Mapping[str, str]", body), inherited=None)
         return cls(
             body["Values"],
             body["Inherited"],
@@ -106,7 +109,7 @@ class StoredVariables(NamedTuple):
             unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
         )
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> StoredVariablesJson:
         return {
             "Values": self.values,
             "Inherited": self.inherited,

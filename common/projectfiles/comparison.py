@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import (
@@ -17,8 +17,11 @@ from common.projectfiles.listing import (
 )
 from common.projectfiles.manifest import FilesManifest
 
+if TYPE_CHECKING:
+    from common.responses.project_files import FileCheckJson
+
 # Sends a CheckFilesRequest and returns the response, both as JSON values: the CLI does not import the model.
-CheckFiles = Callable[[dict[str, Any]], Mapping[str, Any]]
+CheckFiles = Callable[[dict[str, Any]], "FileCheckJson"]
 
 
 class Comparison(NamedTuple):
@@ -67,7 +70,7 @@ def compare_files(
         "Image": image,
         "HasVolume": has_volume,
     }
-    response = check(request)
+    response: FileCheckJson = check(request)
     return Comparison(
         is_complete=response.get("IsComplete", False),
         is_unchanged=response.get("IsUnchanged", False),

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Collection, Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.compose.names import Sections
 from common.composefile.bind_mounts import bound_device
 from common.project_paths import CONTENT_NAME, CONTENT_POLICY_LABEL, FILES_IMAGE_LABEL, PATH_KIND_LABEL
+
+if TYPE_CHECKING:
+    from common.responses.project_files import DeployedPathsJson
 
 PATH_KEY = "x-shoal-path"  # in a mount of a revision: the project path whose volume or image it mounts
 MOVED_TO_KEY = "x-shoal-moved-to"  # next to it: the path that the compose file has now, if it differs (moves.py)
@@ -59,7 +62,7 @@ class DeployedPaths(NamedTuple):
     clean_directory: str | None = None
 
     @classmethod
-    def from_json(cls, body: Mapping[str, Any]) -> DeployedPaths:
+    def from_json(cls, body: DeployedPathsJson) -> DeployedPaths:
         commit = body.get("Commit", "")
         return cls(
             body["Project"],
@@ -74,7 +77,7 @@ class DeployedPaths(NamedTuple):
             body.get("CleanDirectory"),
         )
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> DeployedPathsJson:
         return {
             "Project": self.project,
             "Volumes": sorted(self.volumes),

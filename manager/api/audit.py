@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Sequence
-from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -15,6 +14,7 @@ from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
 from common.errors import Forbidden
+from common.responses.cluster import AuditRecordJson
 from manager.api.base import Endpoints
 from manager.state.audit import format_audit_entry
 from manager.store.audit_trail import AuditEntry
@@ -81,7 +81,7 @@ def _has_passed(until: int | None) -> bool:
     return until is not None and until <= time.time_ns()
 
 
-def matches_filters(record: dict[str, Any], filters: QueryFilters) -> bool:
+def matches_filters(record: AuditRecordJson, filters: QueryFilters) -> bool:
     """Return whether the record matches the user filter and one of its objects matches all the other filters."""
     return filters.matches_exact("user", record["User"]) and any(
         filters.matches_exact("type", obj["Kind"])

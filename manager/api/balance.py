@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.model import Cluster, Node
 from common.model.base import Spec
-from manager.api import serializers
+from common.responses.cluster import BalanceJson, TaskMoveJson
 from manager.api.base import Endpoints
 from manager.scheduling.scheduler.balance import TaskMove, plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
@@ -40,7 +40,7 @@ class RebalanceApi(Endpoints):
         """Return the rebalancing state. With `plan`, include the next moves, which requires a scan of all tasks."""
         view = self._context.view
         cluster = next(iter(view.all(Cluster)))
-        response: serializers.Json = {
+        response: BalanceJson = {
             "Always": cluster.auto_rebalance or cluster.auto_rebalance_stateless,
             "UnderWay": cluster.rebalancing_since is not None,
         }
@@ -66,7 +66,7 @@ class RebalanceApi(Endpoints):
         return await self._commit_and_respond(build)
 
 
-def _move_json(view: StoreView, move: TaskMove) -> serializers.Json:
+def _move_json(view: StoreView, move: TaskMove) -> TaskMoveJson:
     source, target = (view.get(Node, id) for id in (move.task.node_id, move.node_id))
     return {
         "ID": move.task.id,

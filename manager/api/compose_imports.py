@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Conflict, NotFound
 from common.model.compose_import import REVERTING, UNCOMMITTED_STATES, ComposeImport
+from common.responses.imports import ImportStatusJson
 from manager.api.base import Endpoints
 from manager.state.compose_imports import find_import, store_import
 from manager.store.base import Change, StoreView
@@ -24,16 +25,15 @@ class ComposeImportsApi(Endpoints):
     async def inspect(self, request: web.Request) -> web.Response:
         await self._context.store.barrier()
         record = _require_import(self._context.view, request.match_info["name"])
-        return http.json_response(
-            {
-                "State": record.state,
-                "Active": record.is_active,
-                "Engine": record.engine,
-                "Message": record.message,
-                "Notes": record.notes,
-                "Error": record.error,
-            }
-        )
+        status: ImportStatusJson = {
+            "State": record.state,
+            "Active": record.is_active,
+            "Engine": record.engine,
+            "Message": record.message,
+            "Notes": record.notes,
+            "Error": record.error,
+        }
+        return http.json_response(status)
 
     async def cancel(self, request: web.Request) -> web.Response:
         def build(view: StoreView) -> tuple[Sequence[Change], None]:

@@ -9,6 +9,7 @@ from aiohttp import web
 
 from common.api import http
 from common.model import SlotPin, Stack, VolumePlacement
+from common.responses.cluster import DowngradeJson
 from manager.api.base import Endpoints
 from manager.store.base import Change, DeleteObject, StoreView
 from manager.validation.version_skew import GATED_KINDS, describe_objects
@@ -29,7 +30,10 @@ class DowngradeApi(Endpoints):
         return http.json_response(await self._context.transact(_downgrade_changes))
 
 
-def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], dict[str, str]]:
+def _downgrade_changes(view: StoreView) -> tuple[Sequence[Change], DowngradeJson]:
     other_kinds = [gated.kind for gated in GATED_KINDS if gated.kind not in _NONESSENTIAL_KINDS]
-    response = {"Forgotten": describe_objects(view, _NONESSENTIAL_KINDS), "Left": describe_objects(view, other_kinds)}
+    response: DowngradeJson = {
+        "Forgotten": describe_objects(view, _NONESSENTIAL_KINDS),
+        "Left": describe_objects(view, other_kinds),
+    }
     return [DeleteObject(record) for kind in _NONESSENTIAL_KINDS for record in view.all(kind)], response

@@ -14,6 +14,7 @@ from common.errors import InvalidArgument
 from common.ids import random_object_id
 from common.model import SECOND, GitOpsSource, Stack, StackSpec
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
+from common.responses.stacks import FollowedFilesJson, FollowedNameJson
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH
 from manager.context import Context
@@ -44,9 +45,11 @@ class FollowedNameApi(Endpoints):
         async with http.interrupt_on_disconnect(request):
             if http.query_bool(request, "files"):
                 found = await self._read_files(default, source)
-                return http.json_response({"Files": found.files, "NewOverrideFile": found.new_override_file})
+                files: FollowedFilesJson = {"Files": found.files, "NewOverrideFile": found.new_override_file}
+                return http.json_response(files)
             name = await choose_followed_name(self._context.view, default, source, read_name)
-        return http.json_response({"Name": name})
+        response: FollowedNameJson = {"Name": name}
+        return http.json_response(response)
 
     async def _read_project_name(self, default: str, source: GitOpsSource) -> str:
         events = await self._read_checkout(default, source, finds_files=False)

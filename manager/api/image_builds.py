@@ -8,11 +8,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.errors import InvalidArgument, NotFound
 from common.model import RegistryManifest, RegistryTag
 from common.model.feature_gates import BUILD_RECORDS
 from common.model.registry import ImageBuild, repository_object_id, tag_id
+from common.responses.builds import ImageBuildsJson
 from common.text.image_reference import parse_reference
 from manager.api.base import Endpoints
 from manager.state.scoped_view import view_for_caller
@@ -43,16 +45,15 @@ class ImageBuildsApi(Endpoints):
 
         tag = view.get(RegistryTag, tag_id(image.path, image.tag))
         latest = tag.digest if tag else ""
-        return http.json_response(
-            {
-                "Latest": latest,
-                "Published": any(each.digest == latest and each.collection is None for each in manifests),
-                "Builds": [
-                    {"Digest": digest, "Checkout": build.checkout, "Inputs": build.inputs, "At": build.at}
-                    for build, digest in builds
-                ],
-            }
-        )
+        response: ImageBuildsJson = {
+            "Latest": latest,
+            "Published": any(each.digest == latest and each.collection is None for each in manifests),
+            "Builds": [
+                {"Digest": digest, "Checkout": build.checkout, "Inputs": build.inputs, "At": timestamp_json(build.at)}
+                for build, digest in builds
+            ],
+        }
+        return http.json_response(response)
 
     async def record_build(self, request: web.Request) -> web.Response:
         """Record a build of `image`, which has a tag and a digest."""

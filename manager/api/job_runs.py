@@ -9,6 +9,7 @@ from aiohttp import web
 from common.api import http
 from common.errors import Conflict, InvalidArgument
 from common.model import Service, Spec
+from common.responses.services import JobRunJson
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.state.runs import run_blocked_reason
@@ -38,7 +39,8 @@ class JobRunsApi(Endpoints):
             assert after.job_status is not None
             return [PutObject(after)], after.job_status.job_iteration.index
 
-        return http.json_response({"Run": await self._context.transact(build)}, 201)
+        response: JobRunJson = {"Run": await self._context.transact(build)}
+        return http.json_response(response, 201)
 
 
 def _check_runnable(service: Service) -> None:

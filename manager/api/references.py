@@ -14,6 +14,7 @@ from common.errors import InvalidArgument
 from common.model import Node, Service, Stack
 from common.protocol import references
 from common.protocol.references import PruneCandidate, ReferenceQuery
+from common.responses.cluster import ReferenceJson
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object
 from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
@@ -47,7 +48,7 @@ class PruneCheckApi(Endpoints):
         return http.json_response(await asyncio.to_thread(_referenced_names, view, query))
 
 
-def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) -> list[dict[str, Any]]:
+def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) -> list[ReferenceJson]:
     return [
         {
             "ResourceKind": kind,

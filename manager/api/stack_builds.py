@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import optional_timestamp_json, struct_json, timestamp_json
 from common.auth import caller
 from common.container_output import omit_container_output
 from common.errors import Forbidden, NotFound
@@ -16,6 +16,8 @@ from common.model import Stack
 from common.model.feature_gates import STACK_BUILDS
 from common.model.stack import StackBuild
 from common.reasons import ErrorCode
+from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, SyncRequestedJson
+from common.responses.stacks import SourceJson
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH
 from manager.stacks.build_log import BuildLog
@@ -61,20 +63,20 @@ class StackBuildsApi(Endpoints):
                 variables = approve_variables(view, stack)
             return [PutObject(stack), *variables], stack.sync_requests
 
-        return http.json_response({"Request": await self._context.transact(build)})
+        response: SyncRequestedJson = {"Request": await self._context.transact(build)}
+        return http.json_response(response)
 
     async def list_builds(self, request: web.Request) -> web.Response:
         """Return the retained builds, oldest first, and the state of the polling."""
         stack = self._require_stack(request)
-        return http.json_response(
-            {
-                "Builds": [_build_json(stack, build) for build in stack.builds],
-                "Following": stack.follow is not None,
-                "Commit": stack.commit,
-                "PollError": stack.sync_error,
-                "SyncsServed": stack.syncs_served,
-            }
-        )
+        response: BuildListJson = {
+            "Builds": [_build_json(stack, build) for build in stack.builds],
+            "Following": stack.follow is not None,
+            "Commit": stack.commit,
+            "PollError": stack.sync_error,
+            "SyncsServed": stack.syncs_served,
+        }
+        return http.json_response(response)
 
     async def inspect_build(self, request: web.Request) -> web.Response:
         """Return a build with its `Log`. To get only what is new, pass an earlier response's `LogSize` as `offset`."""
@@ -86,7 +88,8 @@ class StackBuildsApi(Endpoints):
 
         offset = max(http.query_int(request, "offset") or 0, 0)
         log = BuildLog(self._context.vault, stack.id, builds[number])
-        return http.json_response({**_build_json(stack, builds[number]), "Log": log.read(offset)})
+        response: BuildLogJson = {**_build_json(stack, builds[number]), "Log": log.read(offset)}
+        return http.json_response(response)
 
     def _require_stack(self, request: web.Request) -> Stack:
         name = request.match_info["name"]
@@ -96,20 +99,20 @@ class StackBuildsApi(Endpoints):
         return stack
 
 
-def _build_json(stack: Stack, build: StackBuild) -> dict[str, Any]:
+def _build_json(stack: Stack, build: StackBuild) -> BuildJson:
     """`Status` stays "deployed" whatever the `Outcome`, because clients wait for that before they watch the revision."""
     deploy = deploy_of_build(stack, build)
     return {
         "Number": build.number,
-        "Source": build.source,
+        "Source": struct_json(build.source, SourceJson),
         "Status": build.status,
         "Outcome": deploy.status,
         "Error": omit_container_output(deploy.revision.error) if deploy.revision else build.error,
         "Revision": build.revision,
         "Attempts": build.attempts,
-        "QueuedAt": build.queued_at,
-        "StartedAt": build.started_at,
-        "FinishedAt": build.finished_at,
-        "RetryAt": build.retry_at,
+        "QueuedAt": timestamp_json(build.queued_at),
+        "StartedAt": optional_timestamp_json(build.started_at),
+        "FinishedAt": optional_timestamp_json(build.finished_at),
+        "RetryAt": optional_timestamp_json(build.retry_at),
         "LogSize": build.log_size,
     }

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
 from aiohttp import web
 
 from common.api import http
+from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.compose.variables import project_variables, split_variable_key, variable_key
 from common.errors import NotFound, Unavailable
 from common.model.variables import StoredVariable, VariablesUpdate
 from common.protocol.editable_revision import EditableRevision
+from common.responses.variables import VariableJson
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
@@ -54,7 +56,9 @@ class StackVariablesApi(Endpoints):
         stored = describe_stored_variables(self._context.view, stack, self._context.vault)
         if http.query_bool(request, "unused"):
             stored = stored._replace(unused=find_unused_in_stack(self._context.view, stack, self._context.vault))
-        body = stored.to_json() if http.query_bool(request, "files") else project_variables(stored.values)
+        body: Mapping[str, object] = (
+            stored.to_json() if http.query_bool(request, "files") else project_variables(stored.values)
+        )
         if number := http.query_int(request, "revision"):
             body = {**stored.to_json(), "Editable": await self._describe_revision(stack, number)}
         response = http.json_response(body)
@@ -88,7 +92,13 @@ def _accessible_stack(request: web.Request) -> str:
     return stack
 
 
-def _variable_json(variable: StoredVariable, unapplied: Collection[str]) -> dict[str, object]:
+def _variable_json(variable: StoredVariable, unapplied: Collection[str]) -> VariableJson:
     key = variable_key(variable.file, variable.name)
     file, name = split_variable_key(key)
-    return {"Name": name, "File": file, "By": variable.author, "At": variable.at, "Unapplied": key in unapplied}
+    return {
+        "Name": name,
+        "File": file,
+        "By": variable.author,
+        "At": timestamp_json(variable.at),
+        "Unapplied": key in unapplied,
+    }

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import optional_struct_json, struct_json, timestamp_json
 from common.auth import caller
 from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import check_stack_name
@@ -21,6 +21,17 @@ from common.model.variables import VariablesUpdate
 from common.net.tunnel_api import NodeLocation
 from common.protocol.project_files_api import VOLUME_PRIMARY_PATH
 from common.reasons import ErrorCode
+from common.responses.plans import ComposeErrorJson, DeployErrorJson
+from common.responses.stacks import (
+    GitOpsSourceJson,
+    GitOpsStateJson,
+    OriginJson,
+    SourceJson,
+    StackDetailJson,
+    StackJson,
+    StackOriginsJson,
+    StackSummaryJson,
+)
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
@@ -111,26 +122,26 @@ class StacksApi(Endpoints):
         stack, services = find_stack(view, name), len(view.find(Service, "stack", name))
         if stack is None and not services:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
-        origins = {
+        origins: StackOriginsJson = {
             "Directories": stack.directories if stack else {},
             "ProjectIDs": stack.project_ids if stack else {},
-            "Origin": stack.origin if stack else None,
+            "Origin": optional_struct_json(stack.origin, OriginJson) if stack else None,
         }
         if http.query_bool(request, "summary"):
-            return http.json_response({**_stack_json(stack, name, services), **origins})
+            summary: StackSummaryJson = {**_stack_json(stack, name, services), **origins}
+            return http.json_response(summary)
         with_projects = http.query_bool(request, "projects", default=True)
         serving = describe_serving(view, stack) if stack else []
         revisions = await build_stack_history(view, stack, with_projects=with_projects) if stack else []
-        return http.json_response(
-            {
-                **_stack_json(stack, name, services),
-                "Revisions": revisions,
-                "History": deploys_json(stack, revisions) if stack else [],
-                "Serving": serving,
-                **origins,
-                **_gitops_json(stack),
-            }
-        )
+        detail: StackDetailJson = {
+            **_stack_json(stack, name, services),
+            "Revisions": revisions,
+            "History": deploys_json(stack, revisions) if stack else [],
+            "Serving": serving,
+            **origins,
+            **_gitops_json(stack),
+        }
+        return http.json_response(detail)
 
     async def describe_paths(self, request: web.Request) -> web.Response:
         name = check_stack_name(request.match_info["name"])
@@ -291,12 +302,14 @@ class StacksApi(Endpoints):
         try:
             return http.json_response(await self._commit_when_volumes_match(build_changes))
         except DeployRejected as rejection:
-            errors = [{"Where": error.where, "Message": error.message} for error in rejection.errors]
-            return http.json_response({"message": rejection.message, "Faults": errors}, rejection.status)
+            errors: list[ComposeErrorJson] = [
+                {"Where": error.where, "Message": error.message} for error in rejection.errors
+            ]
+            rejected: DeployErrorJson = {"message": rejection.message, "Faults": errors}
+            return http.json_response(rejected, rejection.status)
         except UnconfirmedTags as question:
-            return http.json_response(
-                {"message": question.message, "MovedTags": question.descriptions}, question.status
-            )
+            unconfirmed: DeployErrorJson = {"message": question.message, "MovedTags": question.descriptions}
+            return http.json_response(unconfirmed, question.status)
 
     async def _commit_when_volumes_match(
         self, build: Callable[[StoreView], tuple[Sequence[Change], DeployPlan]]
@@ -325,22 +338,26 @@ def _audit_as_commit(commit: str) -> None:
     audit.set_audit_action(f"deploy commit {commit}")
 
 
-def _stack_json(stack: Stack | None, name: str, services: int) -> dict[str, Any]:
+def _stack_json(stack: Stack | None, name: str, services: int) -> StackJson:
     current = stack.current_revision if stack else Revision(number=0)
     return {
         "Name": name,
         "Services": services,
         "Revision": current.number,
         "By": current.author,
-        "At": current.at,
-        "Source": current.source,
+        "At": timestamp_json(current.at),
+        "Source": optional_struct_json(current.source, SourceJson),
     }
 
 
-def _gitops_json(stack: Stack | None) -> dict[str, Any]:
+def _gitops_json(stack: Stack | None) -> GitOpsStateJson:
     if stack is None or stack.follow is None:
         return {}
-    return {"Follow": stack.follow, "Commit": stack.commit, "Trouble": describe_sync_failure(stack)}
+    return {
+        "Follow": struct_json(stack.follow, GitOpsSourceJson),
+        "Commit": stack.commit,
+        "Trouble": describe_sync_failure(stack),
+    }
 
 
 def _explain_missing_history(view: StoreView, name: str) -> str:

@@ -13,6 +13,7 @@ from common.model import Service
 from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
 from common.one_off import ONE_OFF_LABEL
+from common.responses.services import ServicesStartedJson
 from manager.api.base import Endpoints
 from manager.stacks.rerun import start_service
 from manager.state.lookup import require_object
@@ -73,7 +74,8 @@ class ServiceStartStopApi(Endpoints):
                     changes += start_service(view, service, random_object_id)
             return changes, skipped
 
-        return http.json_response({"Skipped": await self._context.transact(build)})
+        response: ServicesStartedJson = {"Skipped": await self._context.transact(build)}
+        return http.json_response(response)
 
     async def stop(self, request: web.Request) -> web.Response:
         def mark_stopped(view: StoreView, service: Service) -> Sequence[Change]:

@@ -4,17 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from typing import Any
 
 from aiohttp import web
 
 from common.api import http
+from common.api.response_values import optional_struct_json, optional_timestamp_json, timestamp_json
 from common.auth import caller
 from common.compose.service_names import display_service_name
 from common.errors import NotFound
 from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement
 from common.model.stack import ROLLED_BACK
 from common.reasons import ErrorCode
+from common.responses.stacks import SourceJson
+from common.responses.status import (
+    ClusterStatusJson,
+    DeployStatusJson,
+    ProblemJson,
+    RestartsJson,
+    ServiceStatusJson,
+    StatusJson,
+    VolumeStatusJson,
+)
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.api.services import MAX_INLINE_SERVICES
@@ -36,7 +46,6 @@ from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/status"
 OK = "ok"
-Json = dict[str, Any]
 
 
 class StatusApi(Endpoints):
@@ -66,7 +75,7 @@ class StatusApi(Endpoints):
 
     def _status_json(
         self, view: StoreView, services: Sequence[Service], stacks: Sequence[Stack], stack_name: str
-    ) -> Json:
+    ) -> StatusJson:
         """Build the response. `view` is unrestricted, so only what belongs to `services` and `stacks` may be read from it."""
         finder = create_finder(self._context, view)
         placements = _volume_placements(view, services)
@@ -115,7 +124,7 @@ def _service_levels(findings: Sequence[Finding]) -> dict[str, str]:
     return {finding.subject: finding.level for finding in about_services}
 
 
-def _finding_json(finding: Finding, visible_stacks: set[str]) -> Json:
+def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
     kind = finding.kind.value
     return {
         "Level": finding.level,
@@ -129,7 +138,7 @@ def _finding_json(finding: Finding, visible_stacks: set[str]) -> Json:
     }
 
 
-def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, level: str) -> Json:
+def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, level: str) -> ServiceStatusJson:
     health = verdict.health
     return {
         "ID": service.id,
@@ -143,20 +152,20 @@ def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, le
         "MaintenanceRoutes": list_maintenance_routes(service),
         "Ready": health.serving + health.done,
         "Desired": health.desired,
-        "Restarts": verdict.restarts,
+        "Restarts": optional_struct_json(verdict.restarts, RestartsJson),
         "URLs": service_urls(view, service),
         "Ports": serializers.service_json(service)["Endpoint"].get("Ports", []),
     }
 
 
-def _deploy_json(view: StoreView, stack: Stack) -> Json:
+def _deploy_json(view: StoreView, stack: Stack) -> DeployStatusJson:
     revision = stack.current_revision
     return {
         "Stack": stack.spec.name,
         "Revision": revision.number,
-        "At": revision.at,
+        "At": timestamp_json(revision.at),
         "By": revision.author,
-        "Source": revision.source,
+        "Source": optional_struct_json(revision.source, SourceJson),
         "Status": revision.status,
         "Message": describe_revision(view, revision),
         "RolledBack": sorted(key for key, progress in revision.progress.items() if progress.state == ROLLED_BACK),
@@ -170,7 +179,7 @@ def _volume_placements(view: StoreView, services: Iterable[Service]) -> list[Vol
     return [placement for name in names if (placement := find_volume_placement(view, name))]
 
 
-def _volume_json(view: StoreView, placement: VolumePlacement) -> Json:
+def _volume_json(view: StoreView, placement: VolumePlacement) -> VolumeStatusJson:
     primary = view.get(Node, placement.primary)
     lag = replication_lag(view, placement)
     return {
@@ -180,14 +189,14 @@ def _volume_json(view: StoreView, placement: VolumePlacement) -> Json:
         "DesiredReplicas": placement.spec.copies,
         "LagSeconds": None if lag is None else round(lag.total_seconds(), 3),
         "BackupTarget": placement.spec.backup.to if placement.spec.backup else "",
-        "LastBackupAt": serializers.optional_time(last_backup_time(placement)),
+        "LastBackupAt": optional_timestamp_json(serializers.optional_time(last_backup_time(placement))),
     }
 
 
-def _cluster_json(view: StoreView) -> Json:
+def _cluster_json(view: StoreView) -> ClusterStatusJson:
     backups = (cluster.backup_status.last_success_at for cluster in view.all(Cluster))
     return {
         "Nodes": view.count(Node),
         "ReadyNodes": sum(node.status.state == "ready" for node in view.all(Node)),
-        "LastBackupAt": serializers.optional_time(max(backups, default=EPOCH)),
+        "LastBackupAt": optional_timestamp_json(serializers.optional_time(max(backups, default=EPOCH))),
     }

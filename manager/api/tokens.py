@@ -10,13 +10,14 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.errors import Conflict, InvalidArgument, NotFound, Unauthorized
 from common.model import EPOCH, Credential, Token, User
 from common.model.base import Spec
 from common.model.user import TOKEN
 from common.protocol import users_api
-from manager.api import serializers
+from common.responses.users import CredentialJson
 from manager.api.base import Endpoints
 from manager.api.users import (
     DEFAULT_CREDENTIAL_LIFETIME,
@@ -144,13 +145,21 @@ def _authenticate(view: StoreView, body: users_api.DashboardTokenRequest) -> tup
     raise Unauthorized("the token is no longer valid")
 
 
-def _credential_json(kind: str, credential: Credential) -> serializers.Json:
+def _credential_json(kind: str, credential: Credential) -> CredentialJson:
     """Serialize a credential without its digest."""
     token = (
         credential
         if isinstance(credential, Token)
         else Token(digest=credential.digest, expires_at=credential.expires_at)
     )
-    times = {"CreatedAt": token.created_at, "UsedAt": credential.last_used_at}
-    fields = {"ID": credential.id, "Name": token.name, "Kind": kind, "Until": credential.expires_at}
-    return fields | {name: at for name, at in times.items() if at != EPOCH}
+    fields: CredentialJson = {
+        "ID": credential.id,
+        "Name": token.name,
+        "Kind": kind,
+        "Until": timestamp_json(credential.expires_at),
+    }
+    if token.created_at != EPOCH:
+        fields["CreatedAt"] = timestamp_json(token.created_at)
+    if credential.last_used_at != EPOCH:
+        fields["UsedAt"] = timestamp_json(credential.last_used_at)
+    return fields

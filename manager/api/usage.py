@@ -14,6 +14,7 @@ from common.auth.caller import DEPLOY
 from common.errors import InvalidArgument
 from common.model import Node, Service
 from common.protocol.wire import UsageSample
+from common.responses.usage import UsageHistoryJson
 from manager.api.base import Endpoints
 from manager.dispatcher.usage.points import (
     DAY,
@@ -47,25 +48,24 @@ class UsageHistoryApi(Endpoints):
         service_ids = None if nodes else frozenset(service.id for service in services)
         points, unreachable = await self._context.dispatcher.query_usage(since, step, service_ids)
         points = rescale_last_usage_point(points, now)
-        return http.json_response(
-            {
-                "Since": since,
-                "Services": [
-                    {
-                        "ID": obj.id,
-                        "Name": obj.spec.name,
-                        "Stack": stack_name_of(obj),
-                        "Points": _series_for(obj.id, points),
-                    }
-                    for obj in sorted(services, key=lambda service: service.spec.name)
-                ],
-                "Nodes": [
-                    {"ID": obj.id, "Name": node_name(obj), "Points": _series_for(obj.id, points, nodes=True)}
-                    for obj in sorted(nodes, key=node_name)
-                ],
-                "Missing": sorted(_manager_names(view, unreachable)),
-            }
-        )
+        history: UsageHistoryJson = {
+            "Since": since,
+            "Services": [
+                {
+                    "ID": obj.id,
+                    "Name": obj.spec.name,
+                    "Stack": stack_name_of(obj),
+                    "Points": _series_for(obj.id, points),
+                }
+                for obj in sorted(services, key=lambda service: service.spec.name)
+            ],
+            "Nodes": [
+                {"ID": obj.id, "Name": node_name(obj), "Points": _series_for(obj.id, points, nodes=True)}
+                for obj in sorted(nodes, key=node_name)
+            ],
+            "Missing": sorted(_manager_names(view, unreachable)),
+        }
+        return http.json_response(history)
 
 
 def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -> list[tuple[Any, ...]]:

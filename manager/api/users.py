@@ -14,6 +14,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import struct_json, timestamp_json
 from common.auth.caller import DEPLOY, ROLES
 from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument
@@ -24,7 +25,7 @@ from common.model import Cluster, Credential, User, UserSpec
 from common.model.base import Spec
 from common.notation.web import parse_web_route
 from common.protocol import users_api
-from manager.api import serializers
+from common.responses.users import UserJson
 from manager.api.base import Endpoints
 from manager.api.remote_access import stream_listener_config
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
@@ -254,11 +255,14 @@ def _check_can_create(view: StoreView, spec: UserSpec) -> None:
         raise Conflict(f"name conflicts with an existing object: user {spec.name} already exists", ("user", spec.name))
 
 
-def _user_json(user: User) -> serializers.Json:
+def _user_json(user: User) -> UserJson:
     """Serialize a user without credential digests."""
-    credentials = {"TokenUntil": user.token, "CertificateUntil": user.certificate}
-    fields = serializers.to_json(replace(user, token=None, certificate=None, tokens=[]))
-    return fields | {name: credential.expires_at for name, credential in credentials.items() if credential is not None}
+    fields = struct_json(replace(user, token=None, certificate=None, tokens=[]), UserJson)
+    if user.token is not None:
+        fields["TokenUntil"] = timestamp_json(user.token.expires_at)
+    if user.certificate is not None:
+        fields["CertificateUntil"] = timestamp_json(user.certificate.expires_at)
+    return fields
 
 
 def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:

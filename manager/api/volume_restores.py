@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -15,6 +14,7 @@ from common.ids import random_object_id
 from common.model.feature_gates import OPERATIONS
 from common.model.volume_restore import STOPPING, VolumeRestore
 from common.protocol.backup_api import BEGIN_RESTORE_PATH, BeginRestoreRequest
+from common.responses.backups import RestoreIdJson, RestoreJson
 from manager.api.base import Endpoints
 from manager.stacks.volume_restore import begin_restore, find_restore_blockers, store_restore
 from manager.state.lookup import summarize_names
@@ -50,7 +50,8 @@ class VolumeRestoresApi(Endpoints):
                     return [], other.id
             return begin_restore(view, restore), id
 
-        return http.json_response({"ID": await self._context.transact(build)})
+        response: RestoreIdJson = {"ID": await self._context.transact(build)}
+        return http.json_response(response)
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
@@ -65,7 +66,8 @@ class VolumeRestoresApi(Endpoints):
                 )
             return [store_restore(view, replace(restore, canceled=True))], restore.id
 
-        return http.json_response({"ID": await self._context.transact(build)})
+        response: RestoreIdJson = {"ID": await self._context.transact(build)}
+        return http.json_response(response)
 
 
 def _require_restore(view: StoreView, reference: str) -> VolumeRestore:
@@ -74,7 +76,7 @@ def _require_restore(view: StoreView, reference: str) -> VolumeRestore:
     raise NotFound(f"no in-place restore found for {reference}")
 
 
-def _restore_json(view: StoreView, restore: VolumeRestore) -> dict[str, Any]:
+def _restore_json(view: StoreView, restore: VolumeRestore) -> RestoreJson:
     return {
         "ID": restore.id,
         "Volume": restore.volume,

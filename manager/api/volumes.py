@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
 
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import optional_timestamp_json, timestamp_json
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
 from common.ids import random_object_id
 from common.model import EPOCH, Cluster, Node, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
+from common.responses.volumes import ClusterVolumeJson, VolumeLossJson, VolumePlacementJson
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
 from manager.api.serializers import optional_time
@@ -192,10 +193,12 @@ def check_can_move(view: StoreView, placement: VolumePlacement, node: Node, *, n
             )
 
 
-def _volume_json(view: StoreView, name: str, services: Iterable[str]) -> dict[str, Any]:
+def _volume_json(view: StoreView, name: str, services: Iterable[str]) -> ClusterVolumeJson:
     placement = find_volume_placement(view, name)
     nodes = {node.id: node for node in view.find(Node, "volume", name)}
-    fields = {
+    placement_fields: VolumePlacementJson = _placement_json(view, placement) if placement else {}
+    return {
+        **placement_fields,
         "Name": name,
         "Home": _node_name_by_id(view, placement.primary) if placement else "",
         "Nodes": [
@@ -203,10 +206,9 @@ def _volume_json(view: StoreView, name: str, services: Iterable[str]) -> dict[st
         ],
         "Services": sorted(services),
     }
-    return fields | (_placement_json(view, placement) if placement else {})
 
 
-def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, Any]:
+def _placement_json(view: StoreView, placement: VolumePlacement) -> VolumePlacementJson:
     """Serialize replication and backup status. `Wanted` is the desired replica count, and `Taken` is a replica's snapshot time."""
     primary = placement.states.get(placement.primary, VolumeState())
     replicas = {
@@ -224,7 +226,7 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
             {
                 "Node": _node_name_by_id(view, id),
                 "State": _node_state(view, id),
-                "Taken": optional_time(state.taken_at),
+                "Taken": optional_timestamp_json(optional_time(state.taken_at)),
             }
             for id, state in replicas.items()
             if id in placement.replicas or state.taken_at != EPOCH
@@ -237,19 +239,19 @@ def _placement_json(view: StoreView, placement: VolumePlacement) -> dict[str, An
         "Note": placement.abort_reason,
         "Trouble": error or describe_move_image_wait(view, placement) or replica_shortage_reason(view, placement),
         "Target": placement.spec.backup.to if placement.spec.backup else "",
-        "BackedUp": optional_time(last_backup_time(placement)),
-        "Saving": {"Since": primary.backup_started_at, "Percent": primary.backup_percent}
+        "BackedUp": optional_timestamp_json(optional_time(last_backup_time(placement))),
+        "Saving": {"Since": timestamp_json(primary.backup_started_at), "Percent": primary.backup_percent}
         if primary.backup_started_at != EPOCH
         else None,
     }
 
 
-def _loss_json(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> dict[str, Any]:
+def _loss_json(view: StoreView, placement: VolumePlacement, loss: VolumeLoss) -> VolumeLossJson:
     aside = find_abandoned_data(view, placement, loss)
     return {
-        "At": loss.at,
+        "At": timestamp_json(loss.at),
         "Node": loss.node_name,
-        "Taken": optional_time(loss.replica_taken_at),
+        "Taken": optional_timestamp_json(optional_time(loss.replica_taken_at)),
         "Aside": aside.name if aside else "",
         "Message": describe_volume_loss(view, placement, loss),
         "Next": suggest_loss_remedy(view, placement, loss),

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Any
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import timestamp_json
 from common.model import Node, Service, WebRoute
 from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.protocol.checkup import ERROR
+from common.responses.web import RouteJson
 from common.web.idn import display_hostname
 from common.web.service_routes import is_localhost_name
 from manager.api.base import Endpoints
@@ -45,7 +46,7 @@ class WebRoutesApi(Endpoints):
         await self._context.dispatcher.wait_for_endpoints_applied()
         return http.json_response({})
 
-    def _route_json(self, assessor: ServiceAssessor, service: Service, route: WebRoute) -> dict[str, Any]:
+    def _route_json(self, assessor: ServiceAssessor, service: Service, route: WebRoute) -> RouteJson:
         """Serialize a route.
 
         `Troubles` lists its problems, ending with the per-node errors that are also in `Nodes`. `Steps` maps some of them to a
@@ -69,7 +70,7 @@ class WebRoutesApi(Endpoints):
             "Settings": web_details.route_settings_json(view, shown),
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
             "Pending": bool(certificates) and not parsed and not (certificate and certificate.error),
-            "Until": datetime.fromtimestamp(parsed.not_after, UTC) if parsed else None,
+            "Until": timestamp_json(datetime.fromtimestamp(parsed.not_after, UTC)) if parsed else None,
             "Troubles": [problem.text for problem in problems],
             "Steps": {each.text: each.remedy for each in problems if each.remedy and each.check != CERTIFICATE},
             "Down": any(problem.level == ERROR for problem in problems),

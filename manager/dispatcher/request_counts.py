@@ -7,12 +7,12 @@ during a deploy, and the status endpoint repeats it to read the counts. A node t
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any
 
 from common.model import Service, Stack, Task, TaskState
 from common.model.stack import DEPLOYING, ROLLED_BACK, ServiceProgress
 from common.model.web import TLS_PASSTHROUGH
 from common.protocol.wire import LoadReport, LoadRequest, ReleaseMark
+from common.responses.status import RequestCountsJson
 from common.web.service_routes import explicit_web_routes
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.state.lookup import proxy_node_ids
@@ -21,7 +21,7 @@ from manager.store.base import StoreView
 QueryLoads = Callable[[LoadRequests], Awaitable[Mapping[str, LoadReport]]]
 
 
-async def count_requests(view: StoreView, stacks: Iterable[Stack], query_loads: QueryLoads) -> list[dict[str, Any]]:
+async def count_requests(view: StoreView, stacks: Iterable[Stack], query_loads: QueryLoads) -> list[RequestCountsJson]:
     """Return the JSON form of each route's counts. `Seconds` is the longest period that one of the `ReportingNodes` covers."""
     marks = {route: mark for stack in stacks for route, mark in mark_routes(view, stack).items()}
     if not marks:
@@ -29,7 +29,7 @@ async def count_requests(view: StoreView, stacks: Iterable[Stack], query_loads: 
     node_ids = proxy_node_ids(view)
     reports = await query_loads(dict.fromkeys(node_ids, LoadRequest(releases=marks)))
 
-    rows = []
+    rows: list[RequestCountsJson] = []
     for route in sorted(marks):
         totals = [report.totals[route] for report in reports.values() if route in report.totals]
         rows.append(

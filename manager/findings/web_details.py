@@ -11,10 +11,12 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from common.api.response_values import timestamp_json
 from common.errors import InvalidArgument, Unavailable
 from common.identity.certificate import Certificate, format_x509_name
 from common.model import Config, Secret, WebCertificate, WebRoute
 from common.protocol.checkup import ERROR, DoctorFinding, certificate_expiry_findings
+from common.responses.web import CertificateJson
 from common.web.service_routes import covers_hostname, route_hostnames, terminates_tls
 from manager.dispatcher.proxy_config import parse_user_certificate
 from manager.store.base import StoreView
@@ -55,12 +57,12 @@ def parse_acme_certificate(acme: WebCertificate | None) -> Certificate | None:
         return None
 
 
-def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> dict[str, Any]:
+def certificate_json(certificate: Certificate, acme: WebCertificate | None) -> CertificateJson:
     return {
         "Issuer": format_x509_name(certificate.issuer),
-        "Since": datetime.fromtimestamp(certificate.not_before, UTC),
-        "Until": datetime.fromtimestamp(certificate.not_after, UTC),
-        "Renewal": max(acme.renew_at, acme.retry_at) if acme else None,
+        "Since": timestamp_json(datetime.fromtimestamp(certificate.not_before, UTC)),
+        "Until": timestamp_json(datetime.fromtimestamp(certificate.not_after, UTC)),
+        "Renewal": timestamp_json(max(acme.renew_at, acme.retry_at)) if acme else None,
     }
 
 

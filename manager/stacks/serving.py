@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Any
 
+from common.api.response_values import optional_struct_json
 from common.model import Revision, Service, Stack, Task, TaskState
 from common.model.stack import ROLLED_BACK, STABLE, RevisionSource, ServiceProgress
+from common.responses.stacks import ServingJson, SourceJson
 from manager.stacks.deploy_history import find_latest_deploy
 from manager.state.progress_lookup import (
     find_running_revision,
@@ -18,7 +19,7 @@ from manager.state.slots import should_task_run
 from manager.store.base import StoreView
 
 
-def describe_serving(view: StoreView, stack: Stack) -> list[dict[str, Any]]:
+def describe_serving(view: StoreView, stack: Stack) -> list[ServingJson]:
     """Return each `Revision` that serves, oldest first, once for each `Source` with its `Services`."""
     running: list[tuple[Revision, str]] = []
     for key, service, progress in _list_servers(view, stack):
@@ -29,7 +30,10 @@ def describe_serving(view: StoreView, stack: Stack) -> list[dict[str, Any]]:
     for revision, keys in _group_by_oldest_revision(running):
         for key in sorted(keys):
             groups.setdefault((revision.number, _find_service_source(stack, revision, key)), []).append(key)
-    return [{"Revision": number, "Source": source, "Services": names} for (number, source), names in groups.items()]
+    return [
+        {"Revision": number, "Source": optional_struct_json(source, SourceJson), "Services": names}
+        for (number, source), names in groups.items()
+    ]
 
 
 def find_service_sources(view: StoreView, stack: Stack) -> dict[str, RevisionSource | None]:

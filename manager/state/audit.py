@@ -20,6 +20,7 @@ from common.model import (
     Volume,
 )
 from common.model.kinds import STORED_KINDS, kind_noun
+from common.responses.cluster import AuditedObjectJson, AuditRecordJson
 from manager.state.lookup import node_name
 from manager.store.audit_trail import AuditEntry
 from manager.store.base import Change, DeleteObject, StoredObject, StoreView
@@ -86,10 +87,10 @@ def encode_audit_record(view: StoreView, changes: Iterable[Change], node_id: str
     return msgspec.msgpack.encode(AuditRecord(*origin, objects[:MAX_OBJECTS], max(len(objects) - MAX_OBJECTS, 0), host))
 
 
-def format_audit_entry(view: StoreView, entry: AuditEntry) -> dict[str, Any]:
+def format_audit_entry(view: StoreView, entry: AuditEntry) -> AuditRecordJson:
     record = _decode(entry.record)
     node = view.get(Node, record.node)
-    objects = [
+    objects: list[AuditedObjectJson] = [
         {"Kind": item.kind, "ID": item.id, "Name": item.name, "Action": item.action, "Fields": item.fields}
         for item in record.objects
     ]

@@ -9,7 +9,9 @@ import pytest
 REPOSITORY = Path(__file__).resolve().parents[2]
 
 
-@pytest.mark.parametrize("command", ["ruff check .", "ruff format --check .", "mypy", "lint-imports"])
+@pytest.mark.parametrize(
+    "command", ["ruff check .", "ruff format --check .", "python -m tests.lint.response_reads", "lint-imports"]
+)
 def test_checker_reports_no_errors(command: str) -> None:
     executable, *arguments = command.split()
     result = subprocess.run(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from aiohttp import web
 
 from common.api import http
+from common.responses.nodes import AddressJson
 from common.settings import DaemonSettings
 from common.text.addresses import join_host_port, split_address
 from worker.api.cluster_listener import ClusterApiListener
@@ -17,7 +18,8 @@ def routes(settings: DaemonSettings, membership: NodeMembership, listener: Clust
     async def address(_: web.Request) -> web.Response:
         """Return the address as `Host`, which is "" if the daemon does not listen on TCP. `IsConfigured`: it is from the settings."""
         configured = advertised_tcp_host(settings, membership)
-        return http.json_response({"Host": configured or listener.url, "IsConfigured": bool(configured)})
+        response: AddressJson = {"Host": configured or listener.url, "IsConfigured": bool(configured)}
+        return http.json_response(response)
 
     return [web.get("/shoal/v1/address", address, allow_head=False)]
 

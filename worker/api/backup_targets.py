@@ -19,6 +19,7 @@ from common.model import BackupTargetSpec, Target
 from common.model.base import EngineSpec
 from common.model.target import NODES_PREFIX
 from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
+from common.responses.backups import BackupTargetKeyJson
 from worker.api.backups import VOLUMES_PATH
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
@@ -195,7 +196,8 @@ class BackupTargetEndpoints:
     async def reveal_key(self, request: web.Request) -> web.Response:
         name = (await http.read_json(request, BackupTargetKeyRequest)).name
         target = await self._find_cluster_target(name) or self._require_local_target(name)
-        return http.json_response({"Key": target.key})
+        response: BackupTargetKeyJson = {"Key": target.key}
+        return http.json_response(response)
 
     def _require_local_target(self, name: str) -> Target:
         """Find a target by its name, or by the name that lists show if that is a URL with a password."""

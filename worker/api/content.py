@@ -9,6 +9,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Forbidden, InvalidArgument
 from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH, MISSING_CONTENT_PATH, RECOVER_CONTENT_PATH
+from common.responses.project_files import MissingContentJson
 from common.text.image_reference import parse_reference
 from worker.api.deploy_images import DeployRoleImageAccess
 from worker.api.project_files import authorize_stack
@@ -21,7 +22,8 @@ from worker.builder.content import TreeReceiver
 def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRoleImageAccess) -> list[web.RouteDef]:
     async def find_missing(request: web.Request) -> web.Response:
         receiver = create_tree_receiver(request, builder)
-        return http.json_response({"Missing": await receiver.find_missing(stream_request_body(request))})
+        response: MissingContentJson = {"Missing": await receiver.find_missing(stream_request_body(request))}
+        return http.json_response(response)
 
     async def recover(request: web.Request) -> web.Response:
         receiver = create_tree_receiver(request, builder)
@@ -35,7 +37,8 @@ def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRo
             images += await builder.stage_images(receiver.stack, service).find()
         for name in images:
             await files.pull_if_missing(parse_reference(name))
-        return http.json_response({"Missing": await receiver.recover(images, stream_request_body(request))})
+        response: MissingContentJson = {"Missing": await receiver.recover(images, stream_request_body(request))}
+        return http.json_response(response)
 
     async def store_files(request: web.Request) -> web.Response:
         receiver = create_tree_receiver(request, builder)

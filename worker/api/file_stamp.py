@@ -8,6 +8,7 @@ from aiohttp import web
 
 from common.api import http
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
+from common.responses.nodes import FileStampJson
 
 
 def routes() -> list[web.RouteDef]:
@@ -15,4 +16,5 @@ def routes() -> list[web.RouteDef]:
 
 
 async def _get_file_stamp(request: web.Request) -> web.Response:
-    return http.json_response({"Stamp": await asyncio.to_thread(read_file_stamp, request.query.get("file", ""))})
+    response: FileStampJson = {"Stamp": await asyncio.to_thread(read_file_stamp, request.query.get("file", ""))}
+    return http.json_response(response)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import msgspec
 from aiohttp import web
 
 from common.api import http
+from common.api.response_values import struct_json
 from common.errors import InvalidArgument, NotFound
 from common.protocol import registry_api
+from common.responses.registry import ManifestJson, RegistryTagJson
 from worker.images.registry.metadata import RegistryMetadataClient
 
 _PATH = "/shoal/v1/registry"
@@ -29,11 +30,11 @@ class _RegistryAdminEndpoints:
         )
         if not listing.repository_exists:
             raise _repository_not_found(repository)
-        rows = []
+        rows: list[RegistryTagJson] = []
         for tag in listing.names:
             manifest = (await self._metadata.find_manifest(repository, tag)).manifest
             if manifest is not None:
-                rows.append({"tag": tag, **msgspec.to_builtins(manifest)})
+                rows.append({"tag": tag, **struct_json(manifest, ManifestJson)})
         return http.json_response(rows)
 
     async def remove(self, request: web.Request) -> web.Response:

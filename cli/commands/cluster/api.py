@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from functools import partial
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,6 +20,9 @@ from cli.provision.progress import HostProgress, Report, wait_until
 from cli.session import CliSession
 from common.protocol.node_access import API_HOST_LABEL, API_PORT_LABEL, parse_api_port
 
+if TYPE_CHECKING:
+    from common.responses.nodes import AddressJson
+
 _LISTEN_TIMEOUT = 20.0  # seconds
 _CONNECT_TIMEOUT = 5.0  # seconds
 
@@ -29,7 +33,8 @@ _CONNECT_TIMEOUT = 5.0  # seconds
 def enable(session: CliSession, port: int | None) -> None:
     """All current and future managers listen, without a restart. Clients need TLS and a user's certificate or token."""
     client = session.client
-    if "IsConfigured" not in client.get("/shoal/v1/address"):
+    address: AddressJson = client.get("/shoal/v1/address")
+    if "IsConfigured" not in address:
         raise CliError("this manager runs an older release: run `shoal cluster upgrade` first")
     swarm = client.get("/swarm")
     if port is None:
@@ -53,7 +58,7 @@ def enable(session: CliSession, port: int | None) -> None:
 @click.pass_obj
 def disable(session: CliSession) -> None:
     """Managers stop accepting connections, unless their own settings have a tcp:// host. Users are kept."""
-    address = session.client.get("/shoal/v1/address")
+    address: AddressJson = session.client.get("/shoal/v1/address")
     is_configured = address.get("IsConfigured", bool(address["Host"]))
     if session.endpoint.tls and not is_configured:
         raise CliError("disabling the TCP API over TCP would lock you out: connect with -H ssh://USER@HOST")

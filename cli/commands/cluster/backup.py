@@ -106,7 +106,7 @@ def restore(
     with session.client.stream(
         "POST", RESTORE_PATH, query=query, body=data, content_type="application/octet-stream"
     ) as response:
-        node = response.json()
+        node: str = response.json()
     print(
         f"Restored cluster {header.cluster_id} to its state as of {header.created_at}. Node {node} is its only manager."
     )

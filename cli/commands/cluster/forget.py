@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
 from cli.escape import escape_control_chars
@@ -9,6 +11,9 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
+
+if TYPE_CHECKING:
+    from common.responses.cluster import DowngradeJson
 
 FORGET_PATH = "/shoal/v1/cluster/forget"
 _WARNING = "This will remove all stack revisions, all git repository settings of stacks, and the primary node assignments of volumes."
@@ -23,7 +28,7 @@ def forget(session: CliSession, force: bool) -> None:
     This command removes the objects that the cluster can run without and lists the rest. Services, tasks and volumes are not affected.
     """
     confirm(force, _WARNING)
-    response = session.client.post(FORGET_PATH)
+    response: DowngradeJson = session.client.post(FORGET_PATH)
     print(f"Removed: {escape_control_chars(response['Forgotten'] or 'nothing')}.")
     if response["Left"]:
         print(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from typing import TYPE_CHECKING
 
 import click
 
@@ -10,6 +11,9 @@ from cli.api.errors import ApiError, CliError, ConnectError
 from cli.flags.command import ShoalCommand
 from cli.flags.usage import warn_ignored
 from cli.session import CliSession
+
+if TYPE_CHECKING:
+    from common.responses.cluster import StoreLocationJson
 
 MIGRATE_PATH, STORE_PATH = "/shoal/v1/cluster/migrate", "/shoal/v1/cluster/store"
 POLL_INTERVAL = 0.2  # seconds
@@ -36,7 +40,7 @@ MIGRATION_TIMEOUT = 60.0  # seconds for this node's manager to switch stores
 def migrate(session: CliSession, store: str, prefix: str, detach: bool) -> None:
     if store == "raft":
         warn_ignored({"--prefix": prefix}, "with --to raft")
-    location = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
+    location: StoreLocationJson = session.client.post(MIGRATE_PATH, {"store": store, "prefix": prefix})
     if not detach:
         _wait_for_migration(session, location["number"])
     print(_describe_store(location))
@@ -47,7 +51,8 @@ def _wait_for_migration(session: CliSession, generation: int) -> None:
     deadline = time.monotonic() + MIGRATION_TIMEOUT
     while time.monotonic() < deadline:
         try:
-            if session.client.get(STORE_PATH)["number"] >= generation:
+            location: StoreLocationJson = session.client.get(STORE_PATH)
+            if location["number"] >= generation:
                 return
         except (ApiError, ConnectError):
             pass
@@ -57,7 +62,7 @@ def _wait_for_migration(session: CliSession, generation: int) -> None:
     )
 
 
-def _describe_store(location: dict[str, str]) -> str:
+def _describe_store(location: StoreLocationJson) -> str:
     if location["store"] == "raft":
         return "The cluster state is now stored on the managers (Raft)."
     return f"The cluster state is now stored in {location['store']} under {location['prefix']}."

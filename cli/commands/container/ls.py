@@ -6,7 +6,7 @@ import json
 import sys
 import time
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -23,6 +23,9 @@ from cli.show.ports import format_container_ports
 from cli.show.units import ellipsize, format_age, format_rfc3339, short_id
 from cli.stack.arguments import targets_argument
 from common.text.sizes import format_size
+
+if TYPE_CHECKING:
+    from common.responses.nodes import ClusterContainersJson
 
 MINOR_CONTAINER_COLUMNS = ("Command", "RunningFor", "Image")
 
@@ -117,7 +120,7 @@ def list_containers(client: DaemonClient, cluster: bool, **query: Any) -> list[d
     """List this node's containers, or all nodes' service containers with `cluster`. Warn about missing nodes."""
     if not cluster:
         return list(client.get("/containers/json", **query))
-    response = client.get("/shoal/v1/containers", **query)
+    response: ClusterContainersJson = client.get("/shoal/v1/containers", **query)
     for warning in response["Warnings"]:
         print(f"WARNING: {warning}", file=sys.stderr)
     return list(response["Containers"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
+from typing import TYPE_CHECKING
 
 import click
 
@@ -21,6 +22,9 @@ from cli.show import history
 from cli.show.listing import print_list
 from cli.show.usage import ContainerUsage, raw_usage_fields, stats_columns, usage_from_stats
 from cli.stack.arguments import targets_argument
+
+if TYPE_CHECKING:
+    from common.responses.usage import UsageHistoryJson
 
 REFRESH_INTERVAL = 1.0  # seconds
 DEFAULT_COLUMNS = ["ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs"]
@@ -97,7 +101,7 @@ def _print_history(client: DaemonClient, since: int, form: str, nodes: bool, nam
     if nodes and names:
         raise click.UsageError("--nodes shows all nodes and does not accept names")
     ids = [service["ID"] for name in names for service in resolve_services(client, name)]
-    response = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
+    response: UsageHistoryJson = client.get(f"/{_HISTORY_PATH}", since=since, service=ids)
     history.print_usage_history(response["Nodes" if nodes else "Services"], form, nodes=nodes)
     if response["Missing"]:
         missing = ", ".join(response["Missing"])

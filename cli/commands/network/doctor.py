@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,6 +12,9 @@ from cli.escape import print_escaped
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import complete_argument
 from cli.session import CliSession
+
+if TYPE_CHECKING:
+    from common.responses.doctor import NetworkDiagnosisJson, NetworkDifferenceJson
 
 NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 
@@ -31,7 +34,7 @@ NETWORK_DOCTOR_PATH = "/shoal/v1/doctor"
 @click.pass_obj
 def doctor(session: CliSession, repair: bool, as_json: bool, names: tuple[str, ...]) -> None:
     """Exits with 0 if every node matches the desired state, and with 1 if a difference remains or a node is unreachable."""
-    report = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
+    report: NetworkDiagnosisJson = session.client.post(NETWORK_DOCTOR_PATH, {"Networks": [*names], "Repair": repair})
     if as_json:
         print(json.dumps(report, indent=2, ensure_ascii=False))
     else:
@@ -40,7 +43,7 @@ def doctor(session: CliSession, repair: bool, as_json: bool, names: tuple[str, .
         raise SilentExit(1)
 
 
-def format_network_report(report: dict[str, Any]) -> list[str]:
+def format_network_report(report: NetworkDiagnosisJson) -> list[str]:
     lines = [_format_difference(entry) for entry in report["differences"]]
     lines += [f"{entry['node']}: unreachable: {entry['reason']}" for entry in report["unreachable"]]
     count, nodes = len(report["differences"]), len(report["nodes"])
@@ -50,8 +53,8 @@ def format_network_report(report: dict[str, Any]) -> list[str]:
     return [*lines, f"{count} difference{'' if count == 1 else 's'} {where}."]
 
 
-def _format_difference(difference: dict[str, Any]) -> str:
-    network = f"network {difference['network']}: " if difference.get("network") else ""
-    return f"{difference['node']}: {network}{difference['text']}" + (
-        " (repaired)" if difference.get("repaired") else ""
-    )
+def _format_difference(difference: NetworkDifferenceJson) -> str:
+    network = difference.get("network")
+    scope = f"network {network}: " if network else ""
+    outcome = " (repaired)" if difference.get("repaired") else ""
+    return f"{difference.get('node', '')}: {scope}{difference['text']}{outcome}"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
 from cli.api.errors import SilentExit
@@ -15,6 +17,9 @@ from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import print_list
 from cli.show.style import should_use_color
+
+if TYPE_CHECKING:
+    from common.responses.doctor import NodeStopImpactJson
 
 
 @click.command(
@@ -32,7 +37,7 @@ def ok_to_stop(session: CliSession, node: str, form: str) -> None:
     Exits with 0 if the cluster can tolerate the node's absence, and with 1 otherwise.
     """
     node_id = local_node_id(session.client) if node == "self" else node
-    report = session.client.get(f"{object_path('shoal/v1/cluster/nodes', node_id)}/absence")
+    report: NodeStopImpactJson = session.client.get(f"{object_path('shoal/v1/cluster/nodes', node_id)}/absence")
     if form:
         print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     elif report["findings"]:

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import time
+from typing import TYPE_CHECKING
 
 import click
 
+from cli.api.client import DaemonClient
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
+
+if TYPE_CHECKING:
+    from common.responses.cluster import BalanceJson, TaskMoveJson
 
 BALANCE_PATH = "/shoal/v1/cluster/balance"
 _POLL_INTERVAL = 1.0  # seconds
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[TaskMoveJson] = {
     "ID": ("ID", lambda move: move["ID"]),
     "Task": ("TASK", lambda move: escape_control_chars(move["Task"])),
     "From": ("FROM", lambda move: escape_control_chars(move["From"])),
@@ -33,7 +38,8 @@ def rebalance(session: CliSession, dry_run: bool, detach: bool, form: str) -> No
     Tasks with node-local data or host ports are not moved.
     """
     client = session.client
-    moves = client.get(BALANCE_PATH, plan=True)["Moves"]
+    balance: BalanceJson = client.get(BALANCE_PATH, plan=True)
+    moves = balance.get("Moves", [])
     if moves or form:
         print_list(moves, COLUMNS, ["Task", "From", "To"], form=form)
     else:
@@ -41,5 +47,10 @@ def rebalance(session: CliSession, dry_run: bool, detach: bool, form: str) -> No
     if dry_run or not moves:
         return
     client.post(BALANCE_PATH, {"Now": True})
-    while not detach and client.get(BALANCE_PATH)["UnderWay"]:
+    while not detach and _is_rebalancing(client):
         time.sleep(_POLL_INTERVAL)
+
+
+def _is_rebalancing(client: DaemonClient) -> bool:
+    balance: BalanceJson = client.get(BALANCE_PATH)
+    return balance["UnderWay"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 import click
@@ -53,11 +54,11 @@ def stats(session: CliSession, form: str) -> None:
         print(f"no response from nodes: {', '.join(unresponsive)}", file=sys.stderr)
 
 
-def node_usage_rows(nodes: list[dict[str, Any]], usage: dict[str, dict[str, list[float]]]) -> list[NodeUsage]:
+def node_usage_rows(nodes: list[dict[str, Any]], usage: dict[str, dict[str, Sequence[float]]]) -> list[NodeUsage]:
     return [_node_usage(node, usage["nodes"].get(node["ID"]), usage["disks"].get(node["ID"])) for node in nodes]
 
 
-def _node_usage(node: dict[str, Any], used: list[float] | None, disk: list[float] | None) -> NodeUsage:
+def _node_usage(node: dict[str, Any], used: Sequence[float] | None, disk: Sequence[float] | None) -> NodeUsage:
     total = node["Description"].get("Resources") or {}
     cpu, memory = (
         (ResourceUsage(used[0], total.get("NanoCPUs", 0) / 1e9), ResourceUsage(used[1], total.get("MemoryBytes", 0)))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
 from cli.api.urls import object_path
@@ -12,12 +14,15 @@ from cli.flags.shared import list_format_option, quiet_option
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import names_argument
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list, raw_fields
+from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
 from common.notation.pairs import collect_credentials
 from common.text.image_reference import registry_domain
+
+if TYPE_CHECKING:
+    from common.responses.registry import RegistryAccountJson, RegistryLoginJson
 
 _CREDENTIALS_PATH = "shoal/v1/cluster/accounts"
 
@@ -69,11 +74,11 @@ def login(
         "Env": variables,
         "Shared": shared,
     }
-    response = session.client.post(f"/{_CREDENTIALS_PATH}", request)
+    response: RegistryLoginJson = session.client.post(f"/{_CREDENTIALS_PATH}", request)
     print(f"All nodes can now pull service images from {escape_control_chars(response['Registry'])}")
 
 
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[RegistryAccountJson] = {
     "ID": ("ID", lambda a: a["ID"]),
     "Registry": ("REGISTRY", lambda a: escape_control_chars(a["Spec"]["Name"])),
     "Username": ("USER", lambda a: escape_control_chars(a["Spec"]["Username"])),
@@ -81,7 +86,7 @@ COLUMNS: Columns = {
     "Env": ("VARIABLES", lambda a: escape_control_chars(", ".join(a["Spec"]["Variables"]))),
     "Shared": ("SHARED", lambda a: "yes" if a["Spec"]["Shared"] else "no"),
     "Status": ("STATUS", format_retry_status),
-    "UpdatedAt": ("UPDATED", lambda a: format_timestamp_age(a["UpdatedAt"])),
+    "UpdatedAt": ("UPDATED", lambda a: format_timestamp_age(a.get("UpdatedAt"))),
 }
 
 
@@ -92,8 +97,9 @@ COLUMNS: Columns = {
 def accounts(session: CliSession, form: str, quiet: bool) -> None:
     """The leader verifies the credentials every hour. STATUS shows the result."""
     visible = ["Registry", "Username", "Helper", "Shared", "UpdatedAt", "Status"]
+    rows: list[RegistryAccountJson] = session.client.get(f"/{_CREDENTIALS_PATH}")
     print_list(
-        session.client.get(f"/{_CREDENTIALS_PATH}"),
+        rows,
         COLUMNS,
         visible,
         form=form,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,13 +11,16 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_trunc_option, quiet_option
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list, raw_fields
+from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
 from cli.show.units import format_timestamp_age, short_id
 from common.text.sizes import format_size
 
+if TYPE_CHECKING:
+    from common.responses.registry import RegistryTagJson, RegistryUsageJson, RepositoryUsageJson
+
 _REGISTRY_PATH = "/shoal/v1/registry"
-_REPOSITORY_COLUMNS: Columns = {
+_REPOSITORY_COLUMNS: ColumnsOf[RepositoryUsageJson] = {
     "Name": ("REPOSITORY", lambda r: r["name"]),
     "Tags": ("TAGS", lambda r: str(r["tags"])),
     "Manifests": ("MANIFESTS", lambda r: str(r["manifests"])),
@@ -31,7 +34,8 @@ _REPOSITORY_COLUMNS: Columns = {
 @quiet_option
 @click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
-    rows = session.client.get(f"{_REGISTRY_PATH}/usage")["repositories"]
+    usage: RegistryUsageJson = session.client.get(f"{_REGISTRY_PATH}/usage")
+    rows = usage["repositories"]
     print_list(
         rows,
         _REPOSITORY_COLUMNS,
@@ -42,8 +46,8 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
     )
 
 
-def _tag_columns(*, trunc: bool) -> Columns:
-    def digest(tag: dict[str, Any]) -> str:
+def _tag_columns(*, trunc: bool) -> ColumnsOf[RegistryTagJson]:
+    def digest(tag: RegistryTagJson) -> str:
         return short_id(tag["digest"].partition(":")[2]) if trunc else tag["digest"]
 
     return {
@@ -66,7 +70,9 @@ def _tag_columns(*, trunc: bool) -> Columns:
 @click.pass_obj
 def tags(session: CliSession, repository: str, form: str, no_trunc: bool, quiet: bool) -> None:
     columns = _tag_columns(trunc=not (no_trunc or form == "json"))
-    rows = session.client.get(f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository))
+    rows: list[RegistryTagJson] = session.client.get(
+        f"{_REGISTRY_PATH}/tags", repository=strip_registry_host(repository)
+    )
     print_list(rows, columns, [*columns], form=form, quiet="Tag" if quiet else "", raw=raw_fields(UpdatedAt="at"))
 
 

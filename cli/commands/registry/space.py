@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,12 +11,15 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option, list_format_option
 from cli.flags.types import DURATION
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list, raw_fields
+from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
 
+if TYPE_CHECKING:
+    from common.responses.registry import GarbageCollectionJson, RegistryNodeUsageJson, RegistryUsageJson
+
 _REGISTRY_PATH = "/shoal/v1/registry"
-_NODE_COLUMNS: Columns = {
+_NODE_COLUMNS: ColumnsOf[RegistryNodeUsageJson] = {
     "Node": ("NODE", lambda n: n["hostname"] or n["id"]),
     "Blobs": ("BLOBS", lambda n: str(n["blobs"])),
     "Size": ("SIZE", lambda n: format_size(n["size"])),
@@ -29,7 +32,7 @@ _NODE_COLUMNS: Columns = {
 @click.pass_obj
 def df(session: CliSession, form: str) -> None:
     """PENDING is the number of blobs that have not yet been replicated to the node."""
-    usage = session.client.get(f"{_REGISTRY_PATH}/usage")
+    usage: RegistryUsageJson = session.client.get(f"{_REGISTRY_PATH}/usage")
     print_list(
         usage["nodes"],
         _NODE_COLUMNS,
@@ -41,7 +44,7 @@ def df(session: CliSession, form: str) -> None:
         print(*format_registry_usage(usage), sep="\n")
 
 
-def format_registry_usage(usage: dict[str, Any]) -> list[str]:
+def format_registry_usage(usage: RegistryUsageJson) -> list[str]:
     config = usage["config"]
     lines = [
         "",
@@ -63,7 +66,9 @@ def gc(session: CliSession, untagged: bool, grace: int, force: bool) -> None:
     """Without --grace, a push in progress may lose blobs and have to be repeated."""
     what = "unreferenced blobs" + (" and manifests that no tag, index or service uses" if untagged else "")
     confirm(force, f"This will remove all {what} from the cluster's registry.")
-    report = session.client.post(f"{_REGISTRY_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged})
+    report: GarbageCollectionJson = session.client.post(
+        f"{_REGISTRY_PATH}/collect", {"grace": grace / 1e9, "untagged": untagged}
+    )
     print(
         f"Removed {report['manifests']} manifests and {report['blobs']} blobs ({format_size(report['size'])} per replica)"
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import click
 
@@ -14,11 +15,14 @@ from cli.flags.shared import list_format_option
 from cli.names.arguments import complete_argument, name_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from cli.stack.announce import announce_remote_target
 from cli.stack.pins import PINS_PATH
 
-_COLUMNS: Columns = {
+if TYPE_CHECKING:
+    from common.responses.services import PinJson, PinListingJson, RepinJson
+
+_COLUMNS: ColumnsOf[PinJson] = {
     "Name": ("NAME", lambda pin: f"{pin['Service']}.{pin['Slot']}" if pin["Service"] else "-"),
     "Node": ("NODE", lambda pin: pin["Node"]),
     "NodeState": ("NODE STATE", lambda pin: pin["NodeState"]),
@@ -31,7 +35,7 @@ _COLUMNS: Columns = {
 @click.pass_obj
 def pins(session: CliSession, form: str) -> None:
     """Pins are kept after `shoal down`, so the list includes services that no longer exist."""
-    listing = session.client.get(PINS_PATH)
+    listing: PinListingJson = session.client.get(PINS_PATH)
     print_list(listing["Pins"], _COLUMNS, [*_COLUMNS], form=form, quiet="")
     if listing["SharedPaths"]:
         echo(f"Shared by all nodes: {escape_control_chars(', '.join(listing['SharedPaths']))}", err=True)
@@ -54,7 +58,9 @@ def repin(session: CliSession, name: str, node: str, source: str) -> None:
     announce_remote_target(session, "Service", name)
     with suppress(ApiError):  # a removed service keeps its pins
         name = fetch_service(session.client, name)["Spec"]["Name"]
-    result = session.client.post(object_path(PINS_PATH.removeprefix("/"), name), {"Node": node, "Source": source})
+    result: RepinJson = session.client.post(
+        object_path(PINS_PATH.removeprefix("/"), name), {"Node": node, "Source": source}
+    )
     for warning in result["Warnings"]:
         echo(f"WARNING: {escape_control_chars(warning)}", err=True)
     moved = ", ".join(result["Services"])

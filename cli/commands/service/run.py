@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
 from cli.api.errors import SilentExit
@@ -11,6 +13,9 @@ from cli.names.project_services import fetch_service
 from cli.service.runs import follow_job_run
 from cli.session import CliSession
 from cli.stack.announce import announce_remote_target
+
+if TYPE_CHECKING:
+    from common.responses.services import JobRunJson
 
 
 @click.command(
@@ -28,7 +33,8 @@ def run(session: CliSession, detach: bool, name: str, words: tuple[str, ...]) ->
     announce_remote_target(session, "Service", name)
     service = fetch_service(session.client, name)
     body = {"Args": list(words)} if words else {}
-    number = session.client.post(object_path("shoal/v1/cluster/services", service["ID"], "run"), body)["Run"]
+    started: JobRunJson = session.client.post(object_path("shoal/v1/cluster/services", service["ID"], "run"), body)
+    number = started["Run"]
     if detach:
         print(number)
         return

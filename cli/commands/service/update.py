@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -29,6 +29,9 @@ from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.announce import announce_remote_target
 from common.compose.names import STACK_LABEL
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 
 @click.command(
@@ -96,7 +99,8 @@ def update_service(
     if rollback and is_interactive() and STACK_LABEL in (spec.get("Labels") or {}):
         with suppress(ApiError):  # Docker has no such route, and the rollback reports any other error itself
             path = f"/shoal/v1/cluster/services/{found['ID']}/plan"
-            confirm_restored_values(client.post(with_query(path, {"rollback": "previous"}), spec))
+            preview: Plan = client.post(with_query(path, {"rollback": "previous"}), spec)
+            confirm_restored_values(preview)
 
     response = client.post(
         object_path("services", found["ID"], "update"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -20,7 +20,7 @@ from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument
 from cli.stack.current import load_current_project, require_current_project
 from cli.stack.node import DeployTargetNode
-from cli.stack.plan import Plan, print_plan_notes
+from cli.stack.plan import print_plan_notes
 from cli.stack.request import encode_deployment
 from cli.stack.request import send_deployment as deploy_stack
 from cli.stack.status import warn_about_unreachable_services
@@ -30,6 +30,9 @@ from common.compose.service_names import cluster_service_name
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 RESOLVE_IMAGE_MODES = ("always", "changed", "never")
 Service = dict[str, Any]  # API representation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -26,6 +26,9 @@ from cli.stack.variables import load_stack_project, with_stored_variables
 from common.compose.names import StackContext, is_external_resource
 from common.composefile.load import MergedComposeFiles
 from common.errors import ShoalError
+
+if TYPE_CHECKING:
+    from common.responses.volumes import ClusterVolumeJson
 
 
 @click.command(
@@ -135,7 +138,8 @@ def _list_declared_volumes(session: CliSession, options: ComposeProjectOptions, 
 def _name_leftover_volumes(session: CliSession, stack: str) -> None:
     """List the unused volumes that are named after a removed stack. Without its record, nothing proves that it owned them."""
     with suppress(ApiError):
-        unused = (each["Name"] for each in session.client.get("/shoal/v1/cluster/volumes") if not each["Services"])
+        volumes: list[ClusterVolumeJson] = session.client.get("/shoal/v1/cluster/volumes")
+        unused = (each["Name"] for each in volumes if not each["Services"])
         if names := " ".join(name for name in unused if name.startswith(f"{stack}_")):
             echo(f"Volumes with its name remain. To delete them, run `shoal volume rm --cluster {names}`", err=True)
 

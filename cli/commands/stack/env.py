@@ -5,7 +5,7 @@ from __future__ import annotations
 import getpass
 import sys
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,12 +18,12 @@ from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
 from cli.stack.announce import announce_remote_target, announce_target
 from cli.stack.import_target import find_import_target, is_stored_as_project_variables
-from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
+from cli.stack.plan import format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.request import STACKS_PATH, deploying_user, stack_api_path
 from cli.stack.selection import select_stack
@@ -44,13 +44,25 @@ from common.compose.variables import (
 from common.composefile.reader import ProjectFileReader
 from common.text.suggest import did_you_mean
 
-_COLUMNS: Columns = {
-    "Name": ("NAME", lambda variable: variable["Name"]),
-    "Value": ("VALUE", lambda variable: variable["Value"]),
-    "At": ("CHANGED", lambda variable: format_timestamp_age(variable["At"])),
-    "By": ("BY", lambda variable: variable["By"]),
-    "File": ("FILE", lambda variable: variable["File"]),
-}
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
+    from common.responses.stacks import StackJson
+    from common.responses.variables import StoredVariablesJson, VariableJson
+
+
+def _variable_columns(values: Mapping[str, str]) -> ColumnsOf[VariableJson]:
+    def format_value(variable: VariableJson) -> str:
+        return values.get(variable_key(variable.get("File", ""), variable["Name"]), MASK)
+
+    return {
+        "Name": ("NAME", lambda variable: variable["Name"]),
+        "Value": ("VALUE", format_value),
+        "At": ("CHANGED", lambda variable: format_timestamp_age(variable["At"])),
+        "By": ("BY", lambda variable: variable["By"]),
+        "File": ("FILE", lambda variable: variable.get("File", "")),
+    }
+
+
 _apply_option = click.option(
     "--apply", "applies", is_flag=True, help="Also update the running services, and wait for them"
 )
@@ -67,15 +79,13 @@ _stack_option = click.option(
 @click.pass_obj
 def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_values: bool) -> None:
     stack = _require_stack(session, stack)
-    listed = session.client.get(stack_api_path(stack, "variables"))
+    variables: list[VariableJson] = session.client.get(stack_api_path(stack, "variables"))
     values = require_stored_variables(session.client, stack).values if show_values else {}
-    variables = [{"File": "", **variable} for variable in listed]
-    for variable in variables:
-        variable["Value"] = values.get(variable_key(variable["File"], variable["Name"]), MASK)
+    columns = _variable_columns(values)
     print_list(
         variables,
-        _COLUMNS,
-        [*_COLUMNS],
+        columns,
+        [*columns],
         form=form,
         quiet="Name" if quiet else "",
         trunc=False,
@@ -240,7 +250,8 @@ def _report_references(stored: StoredVariables, keys: set[str], *, is_removal: b
 
 
 def _report_effect(session: CliSession, stack: str, keys: set[str]) -> None:
-    unused = StoredVariables.from_json(session.client.get(f"{stored_values_path(stack)}&unused=1")).unused
+    stored: StoredVariablesJson = session.client.get(f"{stored_values_path(stack)}&unused=1")
+    unused = StoredVariables.from_json(stored).unused
     unused = unused._replace(keys=[key for key in unused.keys if plain_key(key) in keys])
     for note in unused.describe():
         echo(f"WARNING: {note}", err=True)
@@ -250,7 +261,8 @@ def _report_effect(session: CliSession, stack: str, keys: set[str]) -> None:
 
 def _describe_effect(session: CliSession, stack: str) -> str:
     """Variables can precede the first deploy, so an unknown stack is not an error."""
-    deployed = [each["Name"] for each in session.client.get(STACKS_PATH)]
+    stacks: list[StackJson] = session.client.get(STACKS_PATH)
+    deployed = [each["Name"] for each in stacks]
     if stack in deployed:
         return "The change takes effect with the next deploy, or with `shoal env apply`."
     if suggestion := did_you_mean(stack, deployed):
@@ -278,7 +290,9 @@ def _wait_until_applied(session: CliSession, plan: Plan) -> None:
         return
     try:
         wait_for_stack(
-            session.client, {**plan, "Steps": steps}, StatusLines(step["Key"].partition(".")[2] for step in steps)
+            session.client,
+            {**plan, "Steps": steps},
+            StatusLines(step.get("Key", "").partition(".")[2] for step in steps),
         )
     except CliError as error:
         advice = f"The new values are still stored: correct them, or run `shoal rollback {plan['Name']}`."

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -22,6 +22,9 @@ from cli.stack.announce import announce_remote_target
 from cli.stack.request import stack_api_path
 from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
+
+if TYPE_CHECKING:
+    from common.responses.stacks import FollowedFilesJson, FollowedNameJson, StackDetailJson
 
 
 @click.command(
@@ -132,7 +135,7 @@ def follow(
 def _confirm_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) -> list[str]:
     """Return the files that the next commit uses, if they are known. Raises SilentExit if the user declines an override file."""
     try:
-        found = client.post(stack_api_path(stack, "follow/name"), request, files=True)
+        found: FollowedFilesJson = client.post(stack_api_path(stack, "follow/name"), request, files=True)
     except ApiError as error:
         # A repository can be followed before its first commit. The other statuses come from older managers, or recur.
         if error.status == 400:
@@ -154,7 +157,8 @@ def _confirm_files(client: DaemonClient, stack: str, request: Mapping[str, Any])
 
 def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, Any]) -> str:
     try:
-        return str(client.post(stack_api_path(default, "follow/name"), request)["Name"])
+        found: FollowedNameJson = client.post(stack_api_path(default, "follow/name"), request)
+        return found["Name"]
     except ApiError as error:
         if error.status != 404:
             raise
@@ -163,14 +167,15 @@ def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, A
 
 def _fetch_kept_settings(client: DaemonClient, stack: str, repository: str) -> dict[str, Any]:
     try:
-        settings = dict(client.get(stack_api_path(stack), projects=0).get("Follow") or {})
+        deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
     except ApiError as error:
         if error.status != 404:
             raise
         return {}
-    if settings and _server_of(settings["URL"]) != _server_of(repository):
+    settings = deployed.get("Follow", {})
+    if settings and _server_of(settings.get("URL", "")) != _server_of(repository):
         settings.pop("Secret", None)  # a token must not reach another server
-    return settings
+    return dict(settings)
 
 
 @reporting_compose_errors()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,31 +16,38 @@ from cli.flags.shared import list_format_option, no_trunc_option
 from cli.flags.usage import warn_ignored
 from cli.follow.sync import builds_api_path, describe_build_outcome
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from cli.show.revision_source import abbreviate_source
 from cli.show.units import format_timestamp_age
 from cli.stack.arguments import stack_argument
 from cli.stack.request import stack_api_path
 
-Entry = dict[str, Any]
-_COLUMNS: Columns = {
+if TYPE_CHECKING:
+    from common.responses.builds import BuildJson, BuildListJson, BuildLogJson
+    from common.responses.stacks import HistoryEntryJson, RevisionJson, SourceJson, StackDetailJson
+
+    class Entry(HistoryEntryJson):
+        Services: int  # the number of services in the revision
+
+
+_COLUMNS: ColumnsOf[Entry] = {
     "Number": ("REVISION", lambda entry: str(entry["Number"] or "")),
     "Build": ("BUILD", lambda entry: str(entry.get("Build") or "")),
     "At": ("DEPLOYED", lambda entry: format_timestamp_age(entry["At"])),
     "By": ("BY", lambda entry: entry.get("By", "")),
     "Services": ("SERVICES", lambda entry: str(entry["Services"]) if entry["Number"] else ""),
     "Note": ("NOTE", lambda entry: entry.get("Note", "")),
-    "Commit": ("COMMIT", abbreviate_source),
-    "Subject": ("SUBJECT", lambda entry: (entry.get("Source") or {}).get("Subject", "")),
+    "Commit": ("COMMIT", lambda entry: abbreviate_source(entry["Source"])),
+    "Subject": ("SUBJECT", lambda entry: _format_subject(entry["Source"])),
     "Status": ("STATUS", lambda entry: entry.get("Status") or "unknown"),
     "Changes": ("CHANGES", lambda entry: "; ".join(entry.get("Changes") or ())),
     "Message": ("MESSAGE", lambda entry: entry.get("Message", "")),
 }
-_BUILD_COLUMNS: Columns = {
+_BUILD_COLUMNS: ColumnsOf[BuildJson] = {
     "Number": ("BUILD", lambda build: str(build["Number"])),
     "QueuedAt": ("QUEUED", lambda build: format_timestamp_age(build["QueuedAt"])),
-    "Commit": _COLUMNS["Commit"],
-    "Subject": _COLUMNS["Subject"],
+    "Commit": ("COMMIT", lambda build: abbreviate_source(build["Source"])),
+    "Subject": ("SUBJECT", lambda build: build["Source"]["Subject"]),
     "Status": ("STATUS", describe_build_outcome),
     "Attempts": ("ATTEMPTS", lambda build: str(build["Attempts"])),
     "Revision": ("REVISION", lambda build: str(build["Revision"] or "")),
@@ -70,7 +77,7 @@ def history(session: CliSession, log: bool, number: int | None, form: str, no_tr
         _print_log(session.client, name, number)
         return
 
-    stack = session.client.get(stack_api_path(name))
+    stack: StackDetailJson = session.client.get(stack_api_path(name))
     revisions = stack["Revisions"] if "Follow" in stack else require_revisions(stack)
     entries = _list_entries(stack, revisions, form)
     minor = ("Services", "By", "Note", "Subject")
@@ -80,7 +87,7 @@ def history(session: CliSession, log: bool, number: int | None, form: str, no_tr
     if follow := stack.get("Follow"):
         is_named = follow.get("ExplicitPath") or "Path" in follow  # the default is omitted
         project = follow.get("Path", "compose.yaml") if is_named else "the project"
-        echo(escape_control_chars(f"Following {project} in {follow['URL']}"), err=True)
+        echo(escape_control_chars(f"Following {project} in {follow.get('URL', '')}"), err=True)
     if error := stack.get("Trouble"):
         echo(escape_controls_keep_newlines(f"Deployment failed: {error}"), err=True)
 
@@ -94,7 +101,8 @@ def builds(session: CliSession, log: bool, number: int | None, form: str, no_tru
     if log:
         _print_log(session.client, name, number)
         return
-    listed = session.client.get(builds_api_path(name))["Builds"][::-1]
+    state: BuildListJson = session.client.get(builds_api_path(name))
+    listed = state["Builds"][::-1]
     print_list(listed, _BUILD_COLUMNS, [*_BUILD_COLUMNS], form=form, trunc=not no_trunc, minor=("Attempts", "Subject"))
 
 
@@ -105,14 +113,32 @@ def _warn_about_ignored(log: bool, number: int | None, form: str, no_trunc: bool
         warn_ignored({"--number": number is not None}, "unless you also pass --log")
 
 
-def _list_entries(stack: dict[str, Any], revisions: list[Entry], form: str) -> list[Entry]:
+def _list_entries(stack: StackDetailJson, revisions: list[RevisionJson], form: str) -> list[Entry]:
     """Return the entries, newest first. Scripts rely on one line per revision, and version 0.3.0 sends only those."""
-    entries = stack.get("History", revisions)
+    entries = stack.get("History") or [_as_entry(revision, build=0) for revision in revisions]
     if form not in ("", "table"):
-        first_builds = {entry["Number"]: entry.get("Build") for entry in reversed(entries)}
-        entries = [{**revision, "Build": first_builds[revision["Number"]]} for revision in revisions]
-    counts = {revision["Number"]: len(revision["Project"]["services"]) for revision in revisions}
+        first_builds = {entry["Number"]: entry["Build"] for entry in reversed(entries)}
+        entries = [_as_entry(revision, build=first_builds[revision["Number"]]) for revision in revisions]
+    counts = {revision["Number"]: len(revision.get("Project", {}).get("services", ())) for revision in revisions}
     return [{**entry, "Services": counts.get(entry["Number"], 0)} for entry in reversed(entries)]
+
+
+def _as_entry(revision: RevisionJson, *, build: int) -> HistoryEntryJson:
+    return {
+        "Number": revision["Number"],
+        "Build": build,
+        "At": revision["At"],
+        "Source": revision.get("Source"),
+        "Status": revision.get("Status", ""),
+        "By": revision.get("By", ""),
+        "Note": revision.get("Note", ""),
+        "Message": revision.get("Message", ""),
+        "Changes": revision.get("Changes"),
+    }
+
+
+def _format_subject(source: SourceJson | None) -> str:
+    return source["Subject"] if source else ""
 
 
 def _choose_columns(entries: list[Entry]) -> list[str]:
@@ -136,9 +162,11 @@ def _print_messages(entries: list[Entry]) -> None:
 
 
 def _print_log(client: DaemonClient, stack: str, number: int | None) -> None:
-    listed = client.get(builds_api_path(stack))["Builds"]
+    state: BuildListJson = client.get(builds_api_path(stack))
+    listed = state["Builds"]
     if not listed:
         raise CliError(f"stack {stack} has no builds: only `shoal stack follow` records them")
     if number is None:
         number = listed[-1]["Number"]
-    print(escape_controls_keep_newlines(client.get(f"{builds_api_path(stack)}/{number}")["Log"]), end="")
+    build: BuildLogJson = client.get(f"{builds_api_path(stack)}/{number}")
+    print(escape_controls_keep_newlines(build["Log"]), end="")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter, defaultdict
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,9 +19,11 @@ from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
 from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument, stack_name_option
-from cli.stack.plan import Step
 from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 _STATE_NAMES = {"well": "running", "changing": "updating", "troubled": "degraded"}
 _COLUMNS: Columns = {
@@ -113,7 +115,8 @@ def rm(session: CliSession, project: str | None, names: tuple[str, ...]) -> None
         # A failed `docker stack deploy` can leave behind a node-local network from the compose file.
         local = session.client.get("/networks", filters={**_with_stack_filter({}, stack), "scope": ["local"]})
         try:
-            steps: list[Step] = session.client.delete(stack_api_path(stack))["Steps"]
+            plan: Plan = session.client.delete(stack_api_path(stack))
+            steps = plan["Steps"]
         except ApiError as error:
             if error.status != 404:
                 raise

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import difflib
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 import yaml
@@ -23,7 +23,7 @@ from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_name_option
 from cli.stack.current import require_current_project
 from cli.stack.options import project_options
-from cli.stack.plan import Plan, format_deploy_plan, print_plan_notes
+from cli.stack.plan import format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.request import deploying_user, stack_api_path
 from cli.stack.selection import select_stack
@@ -32,7 +32,10 @@ from cli.stack.variables import fetch_stored_variables
 from common.compose.names import STACK_LABEL
 from common.compose.spelling import with_current_key_names
 
-Revision = dict[str, Any]
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
+    from common.responses.stacks import RevisionJson, StackDetailJson
+
 _DIFF_COLORS = {"+": "green", "-": "red", "@": "cyan"}
 
 
@@ -72,7 +75,7 @@ def rollback(
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     stored = fetch_stored_variables(session.client, name).values
     if not dry_run and is_interactive():
-        preview = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
+        preview: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
         confirm_restored_values(preview)
         if to is None:
             _confirm_restored_variables(preview)
@@ -81,11 +84,11 @@ def rollback(
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")
     if not dry_run and not detach:
         steps = [step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "remove"]
-        wait_for_stack(session.client, plan, StatusLines(step["Key"].partition(".")[2] for step in steps))
+        wait_for_stack(session.client, plan, StatusLines(step.get("Key", "").partition(".")[2] for step in steps))
         warn_about_unreachable_services(session.client, name, [step["Name"] for step in steps])
 
 
-def _confirm_restored_variables(preview: dict[str, Any]) -> None:
+def _confirm_restored_variables(preview: Plan) -> None:
     """The user may not know that the last revision rotated a password, and mean the release before it."""
     if names := preview.get("RestoredVariables"):
         warning = f"This restores the earlier values of {', '.join(names)}. To roll back code instead, pass --to."
@@ -103,9 +106,8 @@ def _confirm_restored_variables(preview: dict[str, Any]) -> None:
 def diff(session: CliSession, project: str | None, names: tuple[str, ...]) -> None:
     """If the second revision is omitted, compares with the current one."""
     name, old, new = _parse_diff_arguments(session, project, names)
-    revisions = {
-        revision["Number"]: revision for revision in require_revisions(session.client.get(stack_api_path(name)))
-    }
+    stack: StackDetailJson = session.client.get(stack_api_path(name))
+    revisions = {revision["Number"]: revision for revision in require_revisions(stack)}
     new = max(revisions) if new is None else new
     for number in (old, new):
         if number not in revisions:
@@ -139,21 +141,24 @@ def _omits_stack(session: CliSession, words: tuple[str, ...]) -> bool:
     return not session.client.get("/services", filters={"label": [f"{STACK_LABEL}={words[0]}"]})
 
 
-def require_revisions(stack: dict[str, Any]) -> list[Revision]:
-    revisions: list[Revision] = stack["Revisions"]
+def require_revisions(stack: StackDetailJson) -> list[RevisionJson]:
+    revisions = stack["Revisions"]
     if not revisions:
         raise CliError(f"stack {stack['Name']} has no revisions: `docker stack deploy` does not record them")
     return revisions
 
 
-def _revision_lines(revision: Revision) -> list[str]:
+def _revision_lines(revision: RevisionJson) -> list[str]:
     """Render a revision as YAML lines, with image digests and a content fingerprint for each secret and config."""
     project = {
-        section: {**entries} for section, entries in with_current_key_names(revision["Project"]).items() if entries
+        section: {**entries}
+        for section, entries in with_current_key_names(revision.get("Project", {})).items()
+        if entries
     }
     for key, image in (revision.get("Images") or {}).items():
-        service = project["services"][key]
-        project["services"][key] = {**service, "image": f"{service['image']}@{image['Digest']}"}
+        if digest := image.get("Digest"):
+            service = project["services"][key]
+            project["services"][key] = {**service, "image": f"{service['image']}@{digest}"}
     for path, digest in (revision.get("Contents") or {}).items():
         section, _, key = path.partition(".")
         project[section][key] = {**project[section][key], "content": f"<{digest[:12]}>"}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,6 +19,9 @@ from cli.stack.options import project_options, project_options_from
 from cli.stack.selection import select_stack
 from cli.stack.status import STATUS_PATH
 from common.reasons import ErrorCode
+
+if TYPE_CHECKING:
+    from common.responses.status import ServiceStatusJson, StatusJson
 
 _EXIT_CODES = {"error": 1, "warning": 2}
 
@@ -46,7 +49,7 @@ def status(
         raise click.UsageError("--all cannot be combined with a stack name")
     stack = "" if whole_cluster else select_stack(session, name, given)
     try:
-        report = session.client.get(STATUS_PATH, requests=True, stack=stack)
+        report: StatusJson = session.client.get(STATUS_PATH, requests=True, stack=stack)
     except ApiError as error:
         if error.code == ErrorCode.NO_SUCH_STACK:
             raise StackNotDeployed(stack) from None
@@ -62,5 +65,5 @@ def status(
         raise SilentExit(exit_code)
 
 
-def _addresses(node: DeployTargetNode, service: dict[str, Any]) -> list[str]:
+def _addresses(node: DeployTargetNode, service: ServiceStatusJson) -> list[str]:
     return [*service_addresses(node, {**service, "Endpoint": {"Ports": service["Ports"]}})]

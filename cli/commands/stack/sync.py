@@ -37,13 +37,13 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, name: st
         echo(f"Stack {name} has no new commit")
     elif build["Status"] == "deployed" and build.get("Outcome") == "failed" and not detach:
         raise CliError(
-            f"commit {describe_source(build)} failed as revision {build['Revision']}: {build['Error']}\n"
+            f"commit {describe_source(build['Source'])} failed as revision {build['Revision']}: {build['Error']}\n"
             f"Push a fix or correct a variable, then sync again. To retry it unchanged, run `shoal stack sync --force {name}`."
         )
     elif build["Status"] == "deployed" or detach:
         outcome = describe_build_outcome(build)
         verb = "has" if outcome == "failed" else "is"
-        echo(f"Build {build['Number']} of commit {abbreviate_source(build)} {verb} {outcome}")
+        echo(f"Build {build['Number']} of commit {abbreviate_source(build['Source'])} {verb} {outcome}")
     else:
         build = wait_for_build(client, name, build["Number"])
 
@@ -56,5 +56,5 @@ def _wait_for_revision(client: DaemonClient, stack: str, number: int) -> None:
 
     plan = plan_for_revision(client, stack, number)
     print_plan_notes(plan)
-    wait_for_stack(client, plan, StatusLines(step["Key"].partition(".")[2] for step in plan["Steps"]))
+    wait_for_stack(client, plan, StatusLines(step.get("Key", "").partition(".")[2] for step in plan["Steps"]))
     warn_about_unreachable_services(client, stack, [step["Name"] for step in plan["Steps"]])

@@ -44,7 +44,7 @@ from cli.stack.options import (
     remove_orphans_option,
     service_options,
 )
-from cli.stack.plan import Plan, format_deploy_plan, format_variable_sources, print_plan_notes
+from cli.stack.plan import format_deploy_plan, format_variable_sources, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
 from cli.stack.prefetch import prefetch_deploy_state
 from cli.stack.prepare import build_images_and_deployment
@@ -67,6 +67,7 @@ from common.compose.import_choice import IMPORT_PROJECT
 
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
+    from common.responses.plans import Plan
 
 
 EXIT_CHANGES_PENDING = 2  # returned by `shoal plan` if anything would change

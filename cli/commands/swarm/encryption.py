@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from typing import TYPE_CHECKING
 
 import click
 
@@ -10,6 +11,9 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.escape import echo
 from cli.flags.field import Decorator
+
+if TYPE_CHECKING:
+    from common.responses.cluster import EncryptionJson, EncryptionSwitchedJson
 
 ENCRYPTION_PATH = "/shoal/v1/cluster/encryption"
 _SWITCH_TIMEOUT = 120.0  # seconds
@@ -28,12 +32,13 @@ def encryption_option(remark: str) -> Decorator:
 def switch_encryption(client: DaemonClient, *, enabled: bool) -> None:
     """Switch all overlay networks, and wait until the nodes have applied the change. Raises CliError."""
     echo(f"Testing {'WireGuard' if enabled else 'VXLAN'} between the nodes", err=True)
-    for warning in client.post(ENCRYPTION_PATH, {"Enabled": enabled})["Warnings"]:
+    switched: EncryptionSwitchedJson = client.post(ENCRYPTION_PATH, {"Enabled": enabled})
+    for warning in switched["Warnings"]:
         echo(f"WARNING: {warning}", err=True)
 
     deadline = time.monotonic() + _SWITCH_TIMEOUT
     reported = ""
-    while pending := ", ".join(client.get(ENCRYPTION_PATH)["Pending"]):
+    while pending := ", ".join(_fetch_encryption(client)["Pending"]):
         if time.monotonic() > deadline:
             raise CliError(
                 f"the networks on {pending} are not switched yet, and cannot reach other nodes: check "
@@ -43,3 +48,8 @@ def switch_encryption(client: DaemonClient, *, enabled: bool) -> None:
             echo(f"Waiting for {pending} to switch", err=True)
             reported = pending
         time.sleep(_POLL_INTERVAL)
+
+
+def _fetch_encryption(client: DaemonClient) -> EncryptionJson:
+    encryption: EncryptionJson = client.get(ENCRYPTION_PATH)
+    return encryption

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,12 +12,15 @@ from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from cli.show.style import colorize, should_use_color
 from common.text.name_lists import format_name_list
 
+if TYPE_CHECKING:
+    from common.responses.doctor import CheckupJson, DoctorFindingJson
+
 CHECKUP_PATH = "/shoal/v1/checkup"
-FINDING_COLUMNS: Columns = {
+FINDING_COLUMNS: ColumnsOf[DoctorFindingJson] = {
     "Level": ("LEVEL", lambda one: one["level"]),
     "Node": ("NODE", lambda one: one["node"]),
     "Topic": ("TOPIC", lambda one: one["topic"]),
@@ -46,7 +49,7 @@ def doctor(session: CliSession, repair: bool, form: str) -> None:
     Findings are listed by severity, each with a suggested fix. Exits with 1 if there are errors; warnings and checks that could not
     run do not affect the exit code.
     """
-    report = session.client.post(CHECKUP_PATH, {"Repair": repair})
+    report: CheckupJson = session.client.post(CHECKUP_PATH, {"Repair": repair})
     if form:
         print_list(report["findings"], FINDING_COLUMNS, [*FINDING_COLUMNS], form=form)
     else:
@@ -55,7 +58,7 @@ def doctor(session: CliSession, repair: bool, form: str) -> None:
         raise SilentExit(1)
 
 
-def format_doctor_report(report: dict[str, Any], *, color: bool = False) -> Iterator[str]:
+def format_doctor_report(report: CheckupJson, *, color: bool = False) -> Iterator[str]:
     groups = _group_findings(report["findings"])
     yield from format_findings(report["findings"], color=color)
     count = len(report["nodes"])
@@ -65,7 +68,7 @@ def format_doctor_report(report: dict[str, Any], *, color: bool = False) -> Iter
     yield f"Checked {scope}: {', '.join(counts) or 'no problems found'}."
 
 
-def format_findings(findings: list[dict[str, Any]], *, color: bool = False) -> Iterator[str]:
+def format_findings(findings: list[DoctorFindingJson], *, color: bool = False) -> Iterator[str]:
     """Yield each finding with its suggested next step. Identical findings from several nodes are merged."""
     for (level_name, text, step), nodes in _group_findings(findings).items():
         level = level_name.ljust(_LEVEL_WIDTH)
@@ -77,7 +80,7 @@ def format_findings(findings: list[dict[str, Any]], *, color: bool = False) -> I
             yield f"{'':{_LEVEL_WIDTH}}  → {escape_control_chars(step)}"
 
 
-def _group_findings(findings: list[dict[str, Any]]) -> dict[tuple[str, str, str], list[str]]:
+def _group_findings(findings: list[DoctorFindingJson]) -> dict[tuple[str, str, str], list[str]]:
     groups: dict[tuple[str, str, str], list[str]] = {}
     for finding in findings:
         groups.setdefault((finding["level"], finding["text"], finding["next"]), []).append(finding["node"])

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from cli.api.client import DaemonClient
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option
@@ -16,7 +17,11 @@ from cli.flags.types import TIMESTAMP
 from cli.session import CliSession
 from cli.show.templates import compile_template
 
+if TYPE_CHECKING:
+    from common.responses.cluster import AuditedObjectJson, AuditRecordJson
+
 AUDIT_PATH = "/shoal/v1/cluster/audit"
+T = TypeVar("T")
 
 
 @click.command(
@@ -40,14 +45,25 @@ AUDIT_PATH = "/shoal/v1/cluster/audit"
 def events(
     session: CliSession, filters: dict[str, list[str]], form: str, since: str | None, until: str | None, audit: bool
 ) -> None:
-    formatter = _choose_formatter(form, format_audit_record if audit else format_event)
     query = {"since": since, "until": until, "filters": filters}
-    with session.client.stream("GET", AUDIT_PATH if audit else "/events", query=query) as response:
+    if audit:
+        _print_audit_log(session.client, query, form)
+        return
+    formatter = _choose_formatter(form, format_event)
+    with session.client.stream("GET", "/events", query=query) as response:
         for event in response.iter_json():
             print(formatter(event), flush=True)
 
 
-def _choose_formatter(form: str, plain: Callable[[dict[str, Any]], str]) -> Any:
+def _print_audit_log(client: DaemonClient, query: dict[str, Any], form: str) -> None:
+    formatter = _choose_formatter(form, format_audit_record)
+    with client.stream("GET", AUDIT_PATH, query=query) as response:
+        records: Iterator[AuditRecordJson] = response.iter_json()
+        for record in records:
+            print(formatter(record), flush=True)
+
+
+def _choose_formatter(form: str, plain: Callable[[T], str]) -> Callable[[T], str]:
     if form == "json":
         return lambda event: json.dumps(event, ensure_ascii=False)
     if not form:
@@ -62,7 +78,7 @@ def format_event(event: dict[str, Any]) -> str:
     return escape_control_chars(f"{text} ({attributes})" if attributes else text)
 
 
-def format_audit_record(change: dict[str, Any]) -> str:
+def format_audit_record(change: AuditRecordJson) -> str:
     timestamp = datetime.fromisoformat(change["Time"]).astimezone().isoformat(timespec="milliseconds")
     parts = [_format_object_change(obj) for obj in change["Objects"]]
     if change["More"]:
@@ -72,7 +88,7 @@ def format_audit_record(change: dict[str, Any]) -> str:
     )
 
 
-def _format_object_change(change: dict[str, Any]) -> str:
+def _format_object_change(change: AuditedObjectJson) -> str:
     text = f"{change['Action']} {change['Kind']} {change['Name'] or change['ID']}"
     return f"{text} ({', '.join(change['Fields'])})" if change["Fields"] else text
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -19,6 +19,10 @@ from cli.names.arguments import name_argument
 from cli.names.services import local_project_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
+
+if TYPE_CHECKING:
+    from common.responses.cluster import ReferenceJson
+    from common.responses.nodes import ClusterContainersJson
 
 
 class ResourceKind(NamedTuple):
@@ -58,6 +62,7 @@ _COLUMNS: Columns = {
 }
 
 _REFERENCES_PATH = "/shoal/v1/cluster/references"
+_UNAVAILABLE_STATUSES = (404, 406, 503)  # the daemon lacks the endpoint, or is not a manager
 _HEX_ID = re.compile(r"[0-9a-f]{64}")  # of an image, or the name of an anonymous volume
 _SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 _INCOMPLETE_SEARCH_NOTE = (
@@ -120,9 +125,7 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
     is_image_id = kind == "image" and bool(_HEX_ID.fullmatch(name))  # managers know images only by name
     for service in () if is_image_id else _list_or_empty(client, "/services", filters=filters):
         yield ResourceConsumer(used, "service", service["Spec"]["Name"])
-    for reference in (
-        () if kind == "port" or is_image_id else _list_or_empty(client, _REFERENCES_PATH, kind=kind, name=name)
-    ):
+    for reference in () if kind == "port" or is_image_id else _list_references(client, kind, name):
         if reference["Reason"] in ("rollback", "scale-up"):
             yield ResourceConsumer(used, reference["Kind"], reference["Name"], needed_for=reference["Reason"])
     if kind == "volume" and (owner := _find_anonymous_volume_owner(client, name)):
@@ -130,10 +133,7 @@ def _find_consumers(client: DaemonClient, kind: str, name: str, node_name: str) 
     if _KINDS[kind].containers:
         query = {"all": True, "filters": {**filters, "is-task": ["false"]}}
         local = [{"Node": node_name, **container} for container in _list_or_empty(client, "/containers/json", **query)]
-        by_id = {
-            container["Id"]: container
-            for container in (*_list_or_empty(client, "/shoal/v1/containers", **query), *local)
-        }
+        by_id = {container["Id"]: container for container in (*_list_cluster_containers(client, **query), *local)}
         for container in by_id.values():
             yield ResourceConsumer(used, "container", container["Names"][0].removeprefix("/"), container["Node"])
 
@@ -143,21 +143,37 @@ def _find_anonymous_volume_owner(client: DaemonClient, name: str) -> str:
     if not _HEX_ID.fullmatch(name):
         return ""
     query = {"all": True, "filters": {"volume": [name], "is-task": ["true"]}}
-    for path in ("/containers/json", "/shoal/v1/containers"):
-        for container in _list_or_empty(client, path, **query):
-            return str(container["Labels"].get(_SERVICE_NAME_LABEL, ""))
-    return ""
+    containers = _list_or_empty(client, "/containers/json", **query) or _list_cluster_containers(client, **query)
+    return str(containers[0]["Labels"].get(_SERVICE_NAME_LABEL, "")) if containers else ""
 
 
 def _list_or_empty(client: DaemonClient, path: str, **query: Any) -> list[dict[str, Any]]:
-    """List objects. Return [] if the node is not in a cluster or not a manager, or if the daemon is Docker's."""
     try:
-        response = client.get(path, **query)
+        return list(client.get(path, **query))
     except ApiError as error:
-        if error.status in (404, 406, 503):
-            return []
-        raise
-    return list(response["Containers"] if isinstance(response, dict) else response)
+        if error.status not in _UNAVAILABLE_STATUSES:
+            raise
+        return []
+
+
+def _list_references(client: DaemonClient, kind: str, name: str) -> list[ReferenceJson]:
+    try:
+        references: list[ReferenceJson] = client.get(_REFERENCES_PATH, kind=kind, name=name)
+    except ApiError as error:
+        if error.status not in _UNAVAILABLE_STATUSES:
+            raise
+        return []
+    return references
+
+
+def _list_cluster_containers(client: DaemonClient, **query: Any) -> list[dict[str, Any]]:
+    try:
+        response: ClusterContainersJson = client.get("/shoal/v1/containers", **query)
+    except ApiError as error:
+        if error.status not in _UNAVAILABLE_STATUSES:
+            raise
+        return []
+    return response["Containers"]
 
 
 def _resource_exists(client: DaemonClient, kind: str, name: str) -> bool:

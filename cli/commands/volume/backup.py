@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,11 +18,14 @@ from cli.names.arguments import complete_argument, name_argument
 from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
 from cli.show.files import read_input_text
-from cli.show.listing import Columns, print_list, raw_fields
+from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.progress import print_progress_messages
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
 from cli.stack.announce import announce_remote_target
+
+if TYPE_CHECKING:
+    from common.responses.backups import BackupSnapshotJson
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 key_file_option = click.option(
@@ -44,9 +47,10 @@ def read_backup_key_file(file: str) -> dict[str, str]:
     return {"Key": key} if key else {}
 
 
-def _list_snapshots(session: CliSession, source: dict[str, str], volume: str) -> list[dict[str, Any]]:
+def _list_snapshots(session: CliSession, source: dict[str, str], volume: str) -> list[BackupSnapshotJson]:
     """`source` holds the request's fields that select the repository."""
-    return list(session.client.post(f"{VOLUMES_PATH}/snapshots", {**source, "Volume": volume}))
+    snapshots: list[BackupSnapshotJson] = session.client.post(f"{VOLUMES_PATH}/snapshots", {**source, "Volume": volume})
+    return snapshots
 
 
 def _resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: str) -> str:
@@ -107,7 +111,7 @@ def backup(session: CliSession, volume: str, target: str, on: str, key_file: str
     )
 
 
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[BackupSnapshotJson] = {
     "ID": ("SNAPSHOT", lambda s: s["ID"][:8]),
     "Volume": ("VOLUME", lambda s: escape_control_chars(s["Volume"])),
     "Node": ("NODE", lambda s: escape_control_chars(s["Node"])),
@@ -134,7 +138,10 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
         rows = _list_snapshots_by_short_name(session, source, volume)
 
     names = IdToNameResolver(session.client)
-    columns: Columns = {**COLUMNS, "Hostname": ("NODE", lambda s: escape_control_chars(names.node_name(s["Node"])))}
+    columns: ColumnsOf[BackupSnapshotJson] = {
+        **COLUMNS,
+        "Hostname": ("NODE", lambda s: escape_control_chars(names.node_name(s["Node"]))),
+    }
     has_several_lineages = len({(row["Volume"], row.get("Lineage")) for row in rows}) > len(
         {row["Volume"] for row in rows}
     )
@@ -150,7 +157,7 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
     )
 
 
-def _list_snapshots_by_short_name(session: CliSession, source: dict[str, str], given: str) -> list[dict[str, Any]]:
+def _list_snapshots_by_short_name(session: CliSession, source: dict[str, str], given: str) -> list[BackupSnapshotJson]:
     """Return the snapshots of the local project's volume, or explain on stderr why there are none."""
     backed_up = sorted({row["Volume"] for row in _list_snapshots(session, source, "")})
     name = given

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -12,13 +12,16 @@ from cli.names.actions import POLL_INTERVAL, wait_until_started
 from cli.show.status_area import StatusLines
 from common.reasons import ErrorCode
 
+if TYPE_CHECKING:
+    from common.responses.backups import RestoreIdJson, RestoreJson, RestoreStartedJson
+
 RESTORE_IN_PLACE_PATH = "/shoal/v1/volumes/restore/in-place"
 
 
 def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bool) -> None:
     volume = request["Volume"]
     try:
-        begun = client.post(RESTORE_IN_PLACE_PATH, request)
+        begun: RestoreStartedJson = client.post(RESTORE_IN_PLACE_PATH, request)
     except ApiError as error:
         if error.code != ErrorCode.UNKNOWN_ENDPOINT:
             raise
@@ -44,8 +47,8 @@ def follow_restore(client: DaemonClient, volume: str, id: str = "", *, quiet: bo
 
 
 def cancel_restore(client: DaemonClient, volume: str, *, quiet: bool) -> None:
-    id = client.delete(CLUSTER_PATH + object_path("restores", volume))["ID"]
-    restore = _wait_for_restore(client, id, volume, quiet=quiet)
+    canceled: RestoreIdJson = client.delete(CLUSTER_PATH + object_path("restores", volume))
+    restore = _wait_for_restore(client, canceled["ID"], volume, quiet=quiet)
     if restore["State"] == "restored":
         raise CliError(f"volume {volume} was already restored: its previous data is in {volume}.before-N")
     if not quiet:
@@ -53,13 +56,13 @@ def cancel_restore(client: DaemonClient, volume: str, *, quiet: bool) -> None:
     _wait_for_services(client, restore)
 
 
-def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool) -> dict[str, Any]:
+def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool) -> RestoreJson:
     title = f"volume {volume}"
     lines = StatusLines([title], quiet=quiet)
     try:
         with lines:
             while True:
-                restore: dict[str, Any] = client.get(CLUSTER_PATH + object_path("restores", id))
+                restore: RestoreJson = client.get(CLUSTER_PATH + object_path("restores", id))
                 if restore["State"] in ("restored", "failed"):
                     lines.set_status(title, restore["State"], transient=True)
                     return restore
@@ -74,7 +77,7 @@ def _wait_for_restore(client: DaemonClient, id: str, volume: str, *, quiet: bool
         raise
 
 
-def _wait_for_services(client: DaemonClient, restore: dict[str, Any]) -> None:
+def _wait_for_services(client: DaemonClient, restore: RestoreJson) -> None:
     if ids := restore["Restarted"]:
         services = client.get("/services", filters={"id": ids})
         wait_until_started(client, [service for service in services if not service.get("Stopped")])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -21,12 +21,15 @@ from cli.names.arguments import complete_argument, names_argument
 from cli.names.removal import remove_by_any_name
 from cli.names.volumes import fetch_cluster_volumes, resolve_volume_name
 from cli.session import CliSession
-from cli.show.listing import Columns, format_labels, print_list
+from cli.show.listing import Columns, ColumnsOf, format_labels, print_list
 from cli.show.node_scope import print_single_node_hint
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm, is_interactive
 from cli.show.units import format_timestamp_age
 from common.text.sizes import format_size
+
+if TYPE_CHECKING:
+    from common.responses.volumes import ClusterVolumeJson, VolumeNodeJson, VolumeReplicaJson
 
 CLUSTER_VOLUMES_PATH = "shoal/v1/cluster/volumes"
 
@@ -66,7 +69,7 @@ def ls(
     if cluster:
         if filters:
             raise click.UsageError("--filter cannot be combined with --cluster")
-        rows = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
+        rows: list[ClusterVolumeJson] = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
         visible = [
             name
             for name in CLUSTER_COLUMNS
@@ -95,7 +98,8 @@ def ls(
 
 def _warn_about_losses(session: CliSession) -> None:
     with suppress(ApiError):  # only managers know about losses
-        for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}", lost=True):
+        volumes: list[ClusterVolumeJson] = session.client.get(f"/{CLUSTER_VOLUMES_PATH}", lost=True)
+        for volume in volumes:
             for loss in volume.get("Losses") or ():
                 echo(f"WARNING: {loss['Message']}", err=True)
 
@@ -105,10 +109,10 @@ def _usage_value(volume: dict[str, dict[str, int]], name: str) -> int:
 
 
 _REQUIRED_COLUMNS = ("Name", "Home", "Nodes", "Services")
-CLUSTER_COLUMNS: Columns = {
+CLUSTER_COLUMNS: ColumnsOf[ClusterVolumeJson] = {
     "Name": ("VOLUME NAME", lambda v: v["Name"]),
     "Home": ("PRIMARY", lambda v: v["Home"]),
-    "Size": ("SIZE", lambda v: format_size(v["Size"], 3) if v.get("Size") else ""),
+    "Size": ("SIZE", lambda v: format_size(size, 3) if (size := v.get("Size")) else ""),
     "Copies": ("REPLICAS", lambda v: ", ".join(map(_format_replica, v.get("Copies") or ()))),
     "Nodes": ("NODES", lambda v: ", ".join(map(_format_node, v["Nodes"]))),
     "Services": ("SERVICES", lambda v: ", ".join(v["Services"])),
@@ -117,27 +121,27 @@ CLUSTER_COLUMNS: Columns = {
 }
 
 
-def _backup_status(volume: dict[str, Any]) -> Iterator[str]:
+def _backup_status(volume: ClusterVolumeJson) -> Iterator[str]:
     """Yield the backup status, such as "6 hours ago" and the progress of a running backup."""
-    if volume.get("BackedUp"):
-        yield format_timestamp_age(volume["BackedUp"])
+    if backed_up := volume.get("BackedUp"):
+        yield format_timestamp_age(backed_up)
     if running := volume.get("Saving"):
         yield f"in progress: {running['Percent']}% (started {format_timestamp_age(running['Since'])})"
 
 
-def _format_replica(replica: dict[str, str]) -> str:
+def _format_replica(replica: VolumeReplicaJson) -> str:
     """Format a replica's status, such as "node2 (40 seconds ago)"."""
     state = [] if replica["State"] == "ready" else [replica["State"]]
     return f"{replica['Node']} ({', '.join([*state, format_timestamp_age(replica['Taken']) if replica['Taken'] else 'initial sync'])})"
 
 
-def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
+def _volume_notes(volume: ClusterVolumeJson) -> Iterator[str]:
     prefix, losses = f"volume {volume['Name']} ", volume.get("Losses") or ()
     yield from (f"DATA LOSS: {loss['Message'].removeprefix(prefix)}" for loss in losses)
-    if volume.get("RevertTo"):
-        yield f"reverting to {volume['RevertTo']}"
-    elif volume.get("Moving"):
-        yield f"moves to {volume['Moving']}"
+    if revert_to := volume.get("RevertTo"):
+        yield f"reverting to {revert_to}"
+    elif target := volume.get("Moving"):
+        yield f"moves to {target}"
     yield from (
         f"data from a former primary is kept on {stale['Node']} as {stale['Name']}"
         for stale in volume.get("Aside") or ()
@@ -146,7 +150,7 @@ def _volume_notes(volume: dict[str, Any]) -> Iterator[str]:
     yield from filter(None, (volume.get("Note"), volume.get("Trouble")))
 
 
-def _format_node(node: dict[str, str]) -> str:
+def _format_node(node: VolumeNodeJson) -> str:
     return node["Name"] if node["State"] == "ready" else f"{node['Name']} ({node['State']})"
 
 
@@ -226,6 +230,6 @@ def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], 
     print(f"Total reclaimed space: {format_size(report.get('SpaceReclaimed') or 0)}")
 
 
-def _raw_cluster_volume(volume: dict[str, Any]) -> dict[str, object]:
+def _raw_cluster_volume(volume: ClusterVolumeJson) -> dict[str, object]:
     synced_at = {replica["Node"]: replica["Taken"] or None for replica in volume.get("Copies") or ()}
     return {"Size": volume.get("Size"), "Backup": volume.get("BackedUp") or None, "Copies": synced_at}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,6 +15,9 @@ from cli.names.arguments import complete_argument, name_argument
 from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
 from cli.stack.announce import announce_remote_target
+
+if TYPE_CHECKING:
+    from common.responses.volumes import ClusterVolumeJson, VolumeLossJson
 
 POLL_INTERVAL = 0.5  # seconds
 
@@ -38,7 +41,7 @@ def move(session: CliSession, name: str, node: str, detach: bool) -> None:
         print(f"{name} is on {wait_for_move(session, name, known_losses)}")
 
 
-def wait_for_move(session: CliSession, name: str, known_losses: Sequence[dict[str, Any]]) -> str:
+def wait_for_move(session: CliSession, name: str, known_losses: Sequence[VolumeLossJson]) -> str:
     """Print the progress of a move or revert, and return the name of the new primary.
 
     Raises CliError if the volume failed over instead, stayed on its node or went to another one.
@@ -59,18 +62,21 @@ def wait_for_move(session: CliSession, name: str, known_losses: Sequence[dict[st
         raise CliError("\n".join(errors))
     if volume["Home"] != target:
         raise CliError(f"the move to node {target} was canceled or redirected: {name} is on {volume['Home']}")
-    return str(target)
+    return target
 
 
-def find_cluster_volume(session: CliSession, name: str) -> dict[str, Any]:
-    matches = (volume for volume in session.client.get(f"/{CLUSTER_VOLUMES_PATH}") if volume["Name"] == name)
-    return next(matches, {"Home": "no node (the volume was removed)"})
+def find_cluster_volume(session: CliSession, name: str) -> ClusterVolumeJson:
+    volumes: list[ClusterVolumeJson] = session.client.get(f"/{CLUSTER_VOLUMES_PATH}")
+    matches = (volume for volume in volumes if volume["Name"] == name)
+    removed: ClusterVolumeJson = {"Name": name, "Home": "no node (the volume was removed)", "Nodes": [], "Services": []}
+    return next(matches, removed)
 
 
-def _describe_move_phase(volume: dict[str, Any]) -> str:
-    error = f" ({volume['Trouble']})" if volume["Trouble"] else ""
-    if volume.get("RevertTo"):
-        return f"switching to {volume['RevertTo']} on {volume['Moving'] or volume['Home']}{error}"
-    if volume["Closed"]:
-        return f"services are stopped for the final sync to {volume['Moving']}{error}"
-    return f"copying to {volume['Moving']} while services keep running{error}"
+def _describe_move_phase(volume: ClusterVolumeJson) -> str:
+    target = volume.get("Moving")
+    error = f" ({text})" if (text := volume.get("Trouble")) else ""
+    if revert_to := volume.get("RevertTo"):
+        return f"switching to {revert_to} on {target or volume['Home']}{error}"
+    if volume.get("Closed"):
+        return f"services are stopped for the final sync to {target}{error}"
+    return f"copying to {target} while services keep running{error}"

@@ -6,6 +6,7 @@ import os
 import stat
 import sys
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 import click
 
@@ -18,9 +19,12 @@ from cli.flags.shared import list_format_option, quiet_option
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
-from cli.show.listing import Columns, print_list
+from cli.show.listing import ColumnsOf, print_list
 from cli.show.objects import for_each_name
 from common.notation.pairs import collect_credentials
+
+if TYPE_CHECKING:
+    from common.responses.backups import BackupTargetCreatedJson, BackupTargetJson, BackupTargetKeyJson
 
 _no_verify_option = click.option(
     "--no-verify", is_flag=True, help="Skip the test, if this node cannot reach the repository"
@@ -64,7 +68,9 @@ def add(
     _warn_about_overridden_variables(variables, repository)
     request = {"Name": name, "Repository": repository, "Env": variables, "Verify": not no_verify}
     try:
-        response = session.client.post(f"{VOLUMES_PATH}/targets", {**request, **read_backup_key_file(key_file)})
+        response: BackupTargetCreatedJson = session.client.post(
+            f"{VOLUMES_PATH}/targets", {**request, **read_backup_key_file(key_file)}
+        )
     except ApiError:
         has_own_key = key_file or any(variable.startswith("RESTIC_PASSWORD=") for variable in variables)
         if not has_own_key and _is_stdout_an_empty_file():
@@ -97,7 +103,8 @@ def _rewrite_key_file(session: CliSession, name: str) -> None:
 
 
 def _fetch_key(session: CliSession, name: str) -> str:
-    return str(session.client.post(f"{VOLUMES_PATH}/targets/key", {"Name": name})["Key"])
+    response: BackupTargetKeyJson = session.client.post(f"{VOLUMES_PATH}/targets/key", {"Name": name})
+    return response["Key"]
 
 
 @click.command(cls=ShoalCommand, usage="NAME", examples=["shoal volume target key offsite > offsite.key"])
@@ -157,7 +164,7 @@ def _warn_about_overridden_variables(variables: list[str], repository: str) -> N
             )
 
 
-COLUMNS: Columns = {
+COLUMNS: ColumnsOf[BackupTargetJson] = {
     "Name": ("NAME", lambda t: escape_control_chars(t["Name"])),
     "Repository": ("REPOSITORY", lambda t: escape_control_chars(t["Repository"])),
     "Cluster": ("SCOPE", lambda t: "the cluster" if t["Cluster"] else "this node"),
@@ -170,8 +177,9 @@ COLUMNS: Columns = {
 @quiet_option
 @click.pass_obj
 def ls(session: CliSession, form: str, quiet: bool) -> None:
+    targets: list[BackupTargetJson] = session.client.get(f"{VOLUMES_PATH}/targets")
     print_list(
-        session.client.get(f"{VOLUMES_PATH}/targets"),
+        targets,
         COLUMNS,
         [*COLUMNS],
         form=form,

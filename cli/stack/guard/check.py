@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.compose.find import ComposeProject
@@ -21,6 +21,9 @@ from cli.stack.local_values import find_local_value_differences
 from cli.stack.repository import find_project_id
 from common.composefile.normalize import normalize_project
 
+if TYPE_CHECKING:
+    from common.responses.stacks import StackSummaryJson
+
 # If several causes explain a change, the first one is reported.
 _CHECKS = (
     find_added_file_changes,
@@ -34,7 +37,7 @@ _CHECKS = (
 
 
 def find_setting_differences(
-    client: DaemonClient, project: ComposeProject, summary: Mapping[str, Any]
+    client: DaemonClient, project: ComposeProject, summary: StackSummaryJson
 ) -> list[CheckoutDifference]:
     """Describe the unintended changes and the local values. `summary` is the stack's. Raises ComposeError."""
     checkout = CheckoutSources(project)
@@ -58,7 +61,7 @@ def find_setting_differences(
     return differences
 
 
-def _takes_effect(project: ComposeProject, summary: Mapping[str, Any], change: UnintendedChange) -> bool:
+def _takes_effect(project: ComposeProject, summary: StackSummaryJson, change: UnintendedChange) -> bool:
     service = change.setting.service
     if not service:
         section, _, name = change.setting.owner.partition(".")
@@ -82,7 +85,7 @@ def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> b
     return name in find_used_resources(selected, section)
 
 
-def _is_kept_orphan(project: ComposeProject, summary: Mapping[str, Any], service: str) -> bool:
+def _is_kept_orphan(project: ComposeProject, summary: StackSummaryJson, service: str) -> bool:
     """The managers keep the services of another project whose directory has the same name."""
     directory = (summary.get("Directories") or {}).get(service, project.files.directory)
     if not project.keep_orphans or directory == project.files.directory:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.urls import CLUSTER_PATH, object_path
@@ -15,6 +15,9 @@ from cli.stack.guard.sources import BY_USER, COMPOSE, CheckoutSources, Source, r
 from cli.stack.guard.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from common.compose.variables import split_variable_key, variable_key
 
+if TYPE_CHECKING:
+    from common.responses.stacks import RevisionJson, StackDetailJson, StackSummaryJson
+
 _COMPOSE_FILE_ENDINGS = (".yaml", ".yml", ".json", "standard input")
 
 
@@ -24,7 +27,7 @@ class LastDeploy:
     It fetches the deployed project only when `changes` is first used, which most deploys avoid.
     """
 
-    def __init__(self, client: DaemonClient, checkout: CheckoutSources, summary: Mapping[str, Any]) -> None:
+    def __init__(self, client: DaemonClient, checkout: CheckoutSources, summary: StackSummaryJson) -> None:
         self._client = client
         self._checkout = checkout
         self._project = checkout.project
@@ -50,20 +53,30 @@ class LastDeploy:
         self._env_files = [name for name in files if name not in self.compose_files]
 
     @cached_property
-    def _stack(self) -> dict[str, Any]:
-        return self._client.get(CLUSTER_PATH + object_path("stacks", self._project.name)) if self.summary else {}
+    def _stack(self) -> StackDetailJson | None:
+        if not self.summary:
+            return None
+        stack: StackDetailJson = self._client.get(CLUSTER_PATH + object_path("stacks", self._project.name))
+        return stack
+
+    @property
+    def _revisions(self) -> list[RevisionJson]:
+        return self._stack.get("Revisions", []) if self._stack else []
+
+    @property
+    def _followed_commit(self) -> str | None:
+        return self._stack.get("Commit") if self._stack else None
 
     @cached_property
     def changes(self) -> SettingChanges:
-        revisions = self._stack.get("Revisions")
-        project = revisions[-1]["Project"] if revisions else {"services": {}}
+        project = self._revisions[-1].get("Project", {}) if self._revisions else {"services": {}}
         return SettingChanges(project, self.directory, self._project.compose)
 
     @property
     def has_followed_commit(self) -> bool:
         """Whether a followed repository has deployed the stack. `stack sync --force` clears `Commit`."""
-        notes = (revision.get("Note", "") for revision in self._stack.get("Revisions") or ())
-        return bool(self._stack.get("Commit")) or any(note.startswith("commit ") for note in notes)
+        notes = (revision.get("Note", "") for revision in self._revisions)
+        return bool(self._followed_commit) or any(note.startswith("commit ") for note in notes)
 
     def find_compose_sources(self) -> Iterator[tuple[str, list[Source]]]:
         """Yield each object with its compose files. Without a record, any of the stack's files may have supplied any setting."""
@@ -77,8 +90,9 @@ class LastDeploy:
                     yield owner, assumed
 
     def _assume_source(self, name: str) -> Source:
-        commit = (self.summary.get("Source") or {}).get("Commit", "")
-        was_followed = self._project.is_followed and commit == self._stack.get("Commit")
+        source = self.summary.get("Source")
+        commit = source["Commit"] if source else ""
+        was_followed = self._project.is_followed and commit == self._followed_commit
         return Source(
             COMPOSE,
             name,

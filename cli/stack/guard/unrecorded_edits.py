@@ -20,8 +20,8 @@ _POSSIBLE_EDIT = Cause("Another checkout deployed uncommitted changes, which may
 
 def find_unrecorded_edits(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
     """Only a variable that no commit has changed stops a script, because any other change can be a part of the release."""
-    source = last.summary.get("Source") or {}
-    if last.sources or not last.is_other_directory or not source.get("Uncommitted"):
+    source = last.summary.get("Source")
+    if last.sources or not last.is_other_directory or not source or not source["Uncommitted"]:
         return
     if checkout.project.is_followed and last.has_followed_commit:
         return

@@ -22,6 +22,7 @@ from common.model.base import Spec
 from common.net.mtu import MIN_IPV6_MTU
 from common.protocol.checkup import ERROR, UNKNOWN, DoctorFinding
 from common.protocol.data_path import DataPathReport
+from common.responses.cluster import EncryptionJson, EncryptionSwitchedJson
 from common.upgrade_lease import find_active_lease
 from manager.api.base import Endpoints
 from manager.api.data_path.runner import (
@@ -53,7 +54,8 @@ class EncryptionApi(Endpoints):
     async def show(self, _: web.Request) -> web.Response:
         pending = await self._find_pending_nodes()
         enabled = cluster_settings(self._context.view).data_path_encryption
-        return http.json_response({"Enabled": enabled, "Pending": pending})
+        response: EncryptionJson = {"Enabled": enabled, "Pending": pending}
+        return http.json_response(response)
 
     async def _find_pending_nodes(self) -> list[str]:
         """Return the names of the nodes that have not switched all networks yet. Nodes that are down are left out."""
@@ -85,7 +87,8 @@ class EncryptionApi(Endpoints):
                 while await self._context.transact(partial(_build_next_batch, enabled=body.enabled)):
                     pass
                 await self._wait_for_nodes()
-        return http.json_response({"Warnings": warnings})
+        response: EncryptionSwitchedJson = {"Warnings": warnings}
+        return http.json_response(response)
 
     async def _wait_for_nodes(self) -> None:
         """Wait briefly for the nodes to switch. The client continues to wait for those that are slower."""

@@ -15,6 +15,7 @@ from common.api import http
 from common.errors import InvalidArgument, NotFound
 from common.model import EPOCH, Cluster, WebCertificate, WebConfig
 from common.model.base import Spec
+from common.responses.web import WebSettingsJson
 from common.web.service_routes import covers_hostname
 from manager.api.base import Endpoints
 from manager.api.traefik_setting import traefik_setting_updates
@@ -58,19 +59,18 @@ class WebSettingsApi(Endpoints):
 
     async def show(self, _: web.Request) -> web.Response:
         config = get_web_config(self._context.store.view())
-        return http.json_response(
-            {
-                "Directory": config.directory_url,
-                "Email": config.email,
-                "Profile": config.profile,
-                "Binding": config.binding,
-                "DNS": config.dns,
-                "Trusted": config.trusted,
-                "ProxyProtocol": config.proxy_protocol,
-                "Labels": "traefik" if config.traefik else "",
-                "Account": config.account,
-            }
-        )
+        settings: WebSettingsJson = {
+            "Directory": config.directory_url,
+            "Email": config.email,
+            "Profile": config.profile,
+            "Binding": config.binding,
+            "DNS": config.dns,
+            "Trusted": config.trusted,
+            "ProxyProtocol": config.proxy_protocol,
+            "Labels": "traefik" if config.traefik else "",
+            "Account": config.account,
+        }
+        return http.json_response(settings)
 
     async def update(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, WebSettingsRequest)

@@ -10,12 +10,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import struct_json
 from common.compose.names import check_stack_name
 from common.errors import Conflict, InvalidArgument
 from common.ids import random_object_id
-from common.model import EPOCH, SECOND, Receiver, ReceiverSpec
+from common.model import SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
-from manager.api import serializers
+from common.responses.notifications import AlertJson, ReceiverJson, ReceiverTestJson
 from manager.api.base import Endpoints
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.destination import NotificationDestination, display_address, validate_destination
@@ -100,7 +101,8 @@ class AlertReceiversApi(Endpoints):
         response = await send_notification(
             receiver.spec.form, unseal_destination(self._context.vault, receiver), message
         )
-        return http.json_response({"Node": node, "Answer": response})
+        result: ReceiverTestJson = {"Node": node, "Answer": response}
+        return http.json_response(result)
 
 
 def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
@@ -117,8 +119,7 @@ def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
     return replace(spec, topics=sorted({*spec.topics}), stacks=stacks)
 
 
-def _receiver_json(receiver: Receiver) -> serializers.Json:
-    fields = serializers.to_json(replace(receiver, sealed=b"", alerts={}))
-    alerts = [alert for alert in receiver.alerts.values() if not alert.resolution]
-    status = {"Server": receiver.server, "Trouble": receiver.error, "Faults": msgspec.to_builtins(alerts)}
-    return fields | status | ({"FailingSince": receiver.failing_since} if receiver.failing_since != EPOCH else {})
+def _receiver_json(receiver: Receiver) -> ReceiverJson:
+    fields = struct_json(replace(receiver, sealed=b"", alerts={}), ReceiverJson)
+    alerts = [struct_json(alert, AlertJson) for alert in receiver.alerts.values() if not alert.resolution]
+    return {**fields, "Server": receiver.server, "Trouble": receiver.error, "Faults": alerts}

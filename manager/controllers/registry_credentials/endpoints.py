@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.parse import encode_base64_json_header
+from common.api.response_values import struct_json
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, InvalidArgument, NotFound
@@ -17,8 +18,8 @@ from common.ids import random_object_id
 from common.model import EPOCH, ClusterCredentials, ClusterCredentialsSpec
 from common.model.base import Spec
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
+from common.responses.registry import RegistryAccountJson, RegistryLoginJson
 from common.text.image_reference import parse_reference, registry_domain
-from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.context import Context
 from manager.controllers.registry_credentials import credential_helper
@@ -83,7 +84,8 @@ class RegistryCredentialsApi(Endpoints):
             )
             return [PutObject(replace(account, sealed=seal_registry_login(vault, account.id, login)))], account.id
 
-        return http.json_response({"ID": await self._context.transact(build), "Registry": spec.name}, 201)
+        response: RegistryLoginJson = {"ID": await self._context.transact(build), "Registry": spec.name}
+        return http.json_response(response, 201)
 
     async def _verify_login(
         self, body: RegistryLoginRequest, registry: str, environment: dict[str, str]
@@ -145,6 +147,6 @@ def _parse_env(env: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in pairs}
 
 
-def _credentials_json(account: ClusterCredentials) -> serializers.Json:
-    fields = serializers.to_json(replace(account, sealed=b""))
-    return fields | {"Trouble": account.error}
+def _credentials_json(account: ClusterCredentials) -> RegistryAccountJson:
+    fields = struct_json(replace(account, sealed=b""), RegistryAccountJson)
+    return {**fields, "Trouble": account.error}

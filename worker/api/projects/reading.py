@@ -14,7 +14,7 @@ import resource
 import signal
 import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -34,6 +34,7 @@ from common.errors import InvalidArgument
 from common.model import Deployment
 from common.model.stack import VariableTemplate
 from common.protocol.editable_revision import EditableRevision, with_fixed_uses
+from common.responses.variables import StoredVariablesJson
 from worker.api.projects.job_types import ReadComposeJob
 from worker.runtime.child_job import accept_job
 from worker.runtime.syscalls import die_with_parent
@@ -47,7 +48,8 @@ def read_compose_project(
 ) -> Deployment:
     """Return the deployment that `shoal up` would send, without image digests. Raises InvalidArgument with each error's location."""
     reader = ProjectFileReader()
-    variables = read_project_variables(reader, os.path.dirname(path), StoredVariables.from_json(stored), shell={})
+    stored_variables = StoredVariables.from_json(cast(StoredVariablesJson, stored))
+    variables = read_project_variables(reader, os.path.dirname(path), stored_variables, shell={})
     base = msgspec.convert(stored.get("Editable", {}), EditableRevision)
     layers = variables.layers._replace(dotenv={**variables.layers.dotenv, **base.defaults}, shell=base.overrides)
     variables = variables._replace(layers=layers, recorded_files=base.env_files)

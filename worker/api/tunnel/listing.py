@@ -15,6 +15,7 @@ from aiohttp import web
 from common.api.http import interrupt_on_disconnect, json_response, query_int
 from common.errors import InvalidArgument, ShoalError
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
+from common.responses.nodes import ClusterContainersJson
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.membership.manager_api import LocalManagerClient
 
@@ -45,9 +46,11 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
                 else:
                     containers += [container | {"Node": node.host} for container in result]
         containers.sort(key=lambda container: container["Created"], reverse=True)
-        return json_response(
-            {"Containers": containers[:limit] if limit > 0 else containers, "Warnings": sorted(warnings)}
-        )
+        response: ClusterContainersJson = {
+            "Containers": containers[:limit] if limit > 0 else containers,
+            "Warnings": sorted(warnings),
+        }
+        return json_response(response)
 
     return [web.get(LOCATE_PATH, list_containers)]
 

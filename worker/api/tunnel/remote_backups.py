@@ -13,6 +13,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import timestamp_json
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument, ShoalError, Unavailable
 from common.net.tunnel_api import NodeLocation
@@ -29,6 +30,7 @@ from common.protocol.backup_api import (
     RestoredVolume,
     ScheduledVolume,
 )
+from common.responses.backups import RestoreIdJson, RestoreStartedJson
 from common.settings import DaemonSettings
 from worker.api.backups import (
     VOLUMES_PATH,
@@ -95,7 +97,7 @@ class BackupRouter:
         async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/restore/plan", request)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]), type=BackupSnapshot)
 
-    async def begin_restore_in_place(self, request: RestoreVolumeRequest) -> dict[str, Any]:
+    async def begin_restore_in_place(self, request: RestoreVolumeRequest) -> RestoreStartedJson:
         """Check that the volume's node can read the backup, before any service stops. Then hand the restore to the managers."""
         self.manager.require_local_manager()
         if not request.volume or request.to not in ("", request.volume):
@@ -108,8 +110,8 @@ class BackupRouter:
             target = replace(target, key=request.key.strip() or target.key)
         node_id = node.node_id if node else self.local_node_id()
         body = BeginRestoreRequest(volume=request.volume, node_id=node_id, snapshot=snapshot.id, target=target)
-        begun = msgspec.json.decode(await self.manager.call("POST", BEGIN_RESTORE_PATH, body))
-        return {"ID": begun["ID"], "Time": snapshot.time}
+        begun: RestoreIdJson = msgspec.json.decode(await self.manager.call("POST", BEGIN_RESTORE_PATH, body))
+        return {"ID": begun["ID"], "Time": timestamp_json(snapshot.time)}
 
     async def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
         """Check a repository. A test restore also fails if a scheduled backup is missing or overdue."""

@@ -21,6 +21,7 @@ from common.api import http
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
+from common.responses.usage import UsageSampleJson
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.engine.http_stats import HttpStats, http_rates, merge_http_stats
 from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSampler
@@ -129,7 +130,7 @@ def encode_usage_line(previous: NodeSamples, current: NodeSamples) -> bytes:
     """
     nodes, tasks = {}, {}
     web: defaultdict[str, list[HttpStats]] = defaultdict(list)
-    disks = {id: sample.disk for id, sample in current.items() if sample.disk}
+    disks = {id: (sample.disk.used, sample.disk.free) for id, sample in current.items() if sample.disk}
     for id, sample in current.items():
         if (last := previous.get(id)) is None or (seconds := sample.at - last.at) <= 0:
             continue
@@ -140,11 +141,9 @@ def encode_usage_line(previous: NodeSamples, current: NodeSamples) -> bytes:
         for service, stats in sample.web.items():
             if service in last.web:
                 web[service].append(http_rates(last.web[service], stats, seconds))
-    usage = {"at": int(time.time()), "tasks": tasks, "nodes": nodes, "disks": disks}
-    return (
-        msgspec.json.encode({**usage, "web": {service: merge_http_stats(rates) for service, rates in web.items()}})
-        + b"\n"
-    )
+    responses = {service: merge_http_stats(rates) for service, rates in web.items()}
+    usage: UsageSampleJson = {"at": int(time.time()), "tasks": tasks, "nodes": nodes, "disks": disks, "web": responses}
+    return msgspec.json.encode(usage) + b"\n"
 
 
 def _usage_rates(previous: UsageCounters, current: UsageCounters, seconds: float) -> tuple[float, int, int, int]:

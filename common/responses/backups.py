@@ -1,0 +1,62 @@
+"""Declares the responses about backup targets, snapshots and restores."""
+
+from typing import NotRequired, TypedDict
+
+from common.responses import Timestamp
+
+
+class BackupTargetJson(TypedDict):
+    """Describes an item of GET /volumes/targets."""
+
+    Name: str
+    Repository: str
+    Env: list[str]
+    Cluster: bool
+
+
+class BackupTargetCreatedJson(TypedDict):
+    """Describes the response of POST /volumes/targets."""
+
+    Key: str
+    Warning: str
+
+
+class BackupTargetKeyJson(TypedDict):
+    """Describes the response of POST /volumes/targets/key."""
+
+    Key: str
+
+
+class BackupSnapshotJson(TypedDict):
+    """Describes an item of POST /volumes/snapshots."""
+
+    ID: str
+    Volume: str
+    Node: str
+    Time: Timestamp
+    Tags: list[str]
+    Lineage: NotRequired[str]
+    Epoch: NotRequired[int | None]
+
+
+class RestoreIdJson(TypedDict):
+    """Describes the response of DELETE /cluster/restores/{id}."""
+
+    ID: str
+
+
+class RestoreStartedJson(RestoreIdJson):
+    """Describes the response of POST /volumes/restore/in-place. `Time` is that of the snapshot."""
+
+    Time: Timestamp
+
+
+class RestoreJson(TypedDict):
+    """Describes the response of GET /cluster/restores/{id}."""
+
+    ID: str
+    Volume: str
+    Snapshot: str
+    State: str
+    Message: str
+    Restarted: list[str]

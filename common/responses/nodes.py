@@ -1,0 +1,37 @@
+"""Declares the responses about a node, its files and the data that it holds."""
+
+from typing import Any, NotRequired, TypedDict
+
+
+class AddressJson(TypedDict):
+    """Describes the response of GET /address."""
+
+    Host: str
+    IsConfigured: NotRequired[bool]
+
+
+class FileStampJson(TypedDict):
+    """Describes the response of GET /file-stamp."""
+
+    Stamp: str
+
+
+class DataLossWarningsJson(TypedDict):
+    """Describes the response of GET /node-data."""
+
+    Warnings: list[str]
+
+
+class NodeDataJson(DataLossWarningsJson):
+    """Describes the response of GET /cluster/node-data/{id}."""
+
+    UniqueBlobs: NotRequired[int]
+    SyncingTargets: NotRequired[list[str]]
+    MovingVolumes: NotRequired[list[str]]
+
+
+class ClusterContainersJson(TypedDict):
+    """Describes the response of GET /containers. Each container is in Docker's format, with the added key `Node`."""
+
+    Containers: list[dict[str, Any]]
+    Warnings: list[str]

@@ -1,0 +1,38 @@
+"""Declares the responses of the operations on services that Docker lacks."""
+
+from typing import TypedDict
+
+
+class JobRunJson(TypedDict):
+    """Describes the response of POST /cluster/services/{id}/run."""
+
+    Run: int
+
+
+class ServicesStartedJson(TypedDict):
+    """Describes the response of POST /cluster/services/start. `Skipped` has IDs."""
+
+    Skipped: list[str]
+
+
+class PinJson(TypedDict):
+    Service: str
+    Slot: int
+    Node: str
+    NodeState: str
+    Reasons: list[str]
+
+
+class PinListingJson(TypedDict):
+    """Describes the response of GET /cluster/pins."""
+
+    Pins: list[PinJson]
+    SharedPaths: list[str]
+    Warnings: list[str]
+
+
+class RepinJson(TypedDict):
+    """Describes the response of POST /cluster/pins/{name}."""
+
+    Services: list[str]
+    Warnings: list[str]

@@ -1,0 +1,140 @@
+"""Declares the responses about stacks and their history."""
+
+from typing import Any, NotRequired, TypedDict
+
+from common.responses import Timestamp
+
+
+class SourceJson(TypedDict):
+    Commit: str
+    Subject: str
+    Uncommitted: bool
+
+
+class OriginJson(TypedDict, total=False):
+    Directory: str
+    Files: list[str]
+    Named: bool
+    EnvFiles: dict[str, str] | None
+
+
+class PinnedImageJson(TypedDict, total=False):
+    Digest: str
+    Platforms: list[dict[str, str]]
+
+
+class ServiceProgressJson(TypedDict):
+    ServiceID: str
+    State: NotRequired[str]
+    Error: NotRequired[str]
+
+
+class RevisionJson(TypedDict):
+    """`Project` is a compose project. `Changes` is None if the preceding revision is no longer retained."""
+
+    Number: int
+    Project: NotRequired[dict[str, Any]]  # omitted with projects=0
+    Images: NotRequired[dict[str, PinnedImageJson]]
+    BuildInputs: NotRequired[dict[str, str]]
+    Contents: NotRequired[dict[str, str]]
+    By: NotRequired[str]
+    At: Timestamp
+    Note: NotRequired[str]
+    Source: NotRequired[SourceJson | None]
+    Status: NotRequired[str]
+    Message: NotRequired[str]
+    Changes: NotRequired[list[str] | None]
+    Files: NotRequired[dict[str, str]]
+    Progress: NotRequired[dict[str, ServiceProgressJson]]
+    Hostnames: NotRequired[list[str]]
+    Variables: NotRequired[list[str]]
+    Origin: NotRequired[OriginJson | None]
+    ServiceSources: NotRequired[dict[str, SourceJson | None]]
+
+
+class HistoryEntryJson(TypedDict):
+    """Describes a revision, a build or both. `Number` or `Build` is 0 if the entry has only the other."""
+
+    Number: int
+    Build: int
+    At: Timestamp
+    Source: SourceJson | None
+    Status: str
+    By: NotRequired[str]
+    Note: NotRequired[str]
+    Message: NotRequired[str]
+    Changes: NotRequired[list[str] | None]
+
+
+class ServingJson(TypedDict):
+    Revision: int
+    Source: SourceJson | None
+    Services: list[str]
+
+
+class GitOpsSourceJson(TypedDict, total=False):
+    URL: str
+    Branch: str
+    Path: str
+    Every: int
+    Secret: str
+    User: str
+    Timeout: int
+    ExplicitPath: bool
+
+
+class StackJson(TypedDict):
+    """Describes an item of GET /cluster/stacks."""
+
+    Name: str
+    Services: int
+    Revision: int
+    By: str
+    At: Timestamp
+    Source: NotRequired[SourceJson | None]
+
+
+class StackOriginsJson(TypedDict, total=False):
+    Directories: dict[str, str]
+    ProjectIDs: dict[str, str]
+    Origin: OriginJson | None
+
+
+class StackSummaryJson(StackOriginsJson, total=False):
+    """Describes the response of GET /cluster/stacks/{name}?summary=1. Clients represent a stack that is not deployed as {}."""
+
+    Name: str
+    Services: int
+    Revision: int
+    By: str
+    At: Timestamp
+    Source: SourceJson | None
+
+
+class GitOpsStateJson(TypedDict, total=False):
+    """Only a stack that follows a repository has these keys."""
+
+    Follow: GitOpsSourceJson
+    Commit: str
+    Trouble: str
+
+
+class StackDetailJson(StackJson, StackOriginsJson, GitOpsStateJson):
+    """Describes the response of GET /cluster/stacks/{name}."""
+
+    Revisions: list[RevisionJson]
+    History: NotRequired[list[HistoryEntryJson]]
+    Serving: NotRequired[list[ServingJson]]
+
+
+class FollowedNameJson(TypedDict):
+    """Describes the response of POST /cluster/stacks/{name}/follow/name."""
+
+    Name: str
+
+
+class FollowedFilesJson(TypedDict, total=False):
+    """Describes the response of the same request with files=1. Version 0.4.0 sends neither key."""
+
+    Files: list[str]
+    NewOverrideFile: str

@@ -1,0 +1,94 @@
+"""Declares the response of GET /cluster/status."""
+
+from typing import Any, NotRequired, TypedDict
+
+from common.responses import Timestamp
+from common.responses.stacks import ServingJson, SourceJson
+
+
+class RestartsJson(TypedDict):
+    Count: int
+    Truncated: bool
+    LastAt: Timestamp
+    LastError: str
+    CrashLoop: bool
+
+
+class ServiceStatusJson(TypedDict):
+    """`Ports` is in the format of Docker's `Endpoint.Ports`."""
+
+    ID: str
+    Name: str
+    DisplayName: str
+    Stack: str
+    Level: str
+    State: str
+    Reason: str
+    Maintenance: NotRequired[bool]
+    MaintenanceRoutes: NotRequired[list[str]]
+    Ready: int
+    Desired: int
+    Restarts: NotRequired[RestartsJson | None]
+    URLs: list[str]
+    Ports: list[dict[str, Any]]
+
+
+class DeployStatusJson(TypedDict):
+    Stack: str
+    Revision: int
+    At: Timestamp
+    By: str
+    Source: NotRequired[SourceJson | None]
+    Status: str
+    Message: str
+    RolledBack: NotRequired[list[str]]
+    Serving: NotRequired[list[ServingJson]]
+    SyncError: str
+
+
+class VolumeStatusJson(TypedDict):
+    Name: str
+    Node: str
+    Replicas: int
+    DesiredReplicas: int
+    LagSeconds: float | None
+    BackupTarget: str
+    LastBackupAt: Timestamp | None
+
+
+class ClusterStatusJson(TypedDict):
+    Nodes: int
+    ReadyNodes: int
+    LastBackupAt: Timestamp | None
+
+
+class ProblemJson(TypedDict):
+    Level: str
+    Check: str
+    Subject: str
+    SubjectType: NotRequired[str]
+    Stack: str
+    InProgress: NotRequired[bool]
+    Text: str
+    Remedy: str
+
+
+class RequestCountsJson(TypedDict):
+    Route: str
+    Total: int
+    Failed: int
+    Seconds: float
+    ReportingNodes: int
+    Nodes: int
+
+
+class StatusJson(TypedDict):
+    Stack: str
+    Level: str
+    Cluster: ClusterStatusJson | None
+    Services: list[ServiceStatusJson]
+    Deploys: list[DeployStatusJson]
+    CheckingRequests: NotRequired[bool]
+    Volumes: list[VolumeStatusJson]
+    Problems: list[ProblemJson]
+    Requests: NotRequired[list[RequestCountsJson]]  # with requests=1

@@ -1,0 +1,30 @@
+"""Declares the responses about the stored variables of a stack."""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NotRequired, TypedDict
+
+from common.responses import Timestamp
+
+
+class VariableJson(TypedDict):
+    """Describes an item of GET /cluster/stacks/{name}/variables."""
+
+    Name: str
+    File: NotRequired[str]
+    By: str
+    At: Timestamp
+    Unapplied: NotRequired[bool]
+
+
+class StoredVariablesJson(TypedDict):
+    """Describes the response of GET /cluster/stacks/{name}/variables/values?files=1: see StoredVariables."""
+
+    Values: Mapping[str, str]
+    Inherited: Mapping[str, Collection[str]] | None
+    LocalDigests: Mapping[str, Collection[str]]
+    Deployed: NotRequired[Mapping[str, Mapping[str, Any]]]
+    Former: NotRequired[Mapping[str, Mapping[str, Any]]]
+    SharedWith: NotRequired[Collection[str] | None]
+    References: NotRequired[Mapping[str, Collection[str]] | None]
+    Unused: NotRequired[Sequence[str]]
+    EnvFiles: NotRequired[Mapping[str, bool]]

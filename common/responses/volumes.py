@@ -1,0 +1,66 @@
+"""Declares the responses about the cluster's volumes."""
+
+from typing import TypedDict
+
+from common.responses import Timestamp
+
+
+class VolumeNodeJson(TypedDict):
+    Name: str
+    State: str
+
+
+class VolumeReplicaJson(TypedDict):
+    """`Taken` is the time of the replica's snapshot, or None during the initial sync."""
+
+    Node: str
+    State: str
+    Taken: Timestamp | None
+
+
+class SetAsideVolumeJson(TypedDict):
+    Node: str
+    Name: str
+
+
+class VolumeLossJson(TypedDict):
+    At: Timestamp
+    Node: str
+    Taken: Timestamp | None
+    Aside: str
+    Message: str
+    Next: str
+
+
+class RunningBackupJson(TypedDict):
+    Since: Timestamp
+    Percent: int
+
+
+class VolumePlacementJson(TypedDict, total=False):
+    """Only a volume with a placement has these keys. `Wanted` is the desired replica count."""
+
+    HomeID: str
+    HomeState: str
+    Size: int
+    Wanted: int
+    Copies: list[VolumeReplicaJson]
+    Aside: list[SetAsideVolumeJson]
+    Losses: list[VolumeLossJson]
+    RevertTo: str
+    Moving: str
+    Closed: bool
+    Note: str
+    Trouble: str
+    Target: str
+    BackedUp: Timestamp | None
+    Saving: RunningBackupJson | None
+
+
+class ClusterVolumeJson(VolumePlacementJson):
+    """Describes an item of GET /cluster/volumes. `Home` names the primary node, or is ""."""
+
+    Name: str
+    Home: str
+    Nodes: list[VolumeNodeJson]
+    Services: list[str]
