@@ -28,7 +28,9 @@ MAX_RESULT_AGE = 60.0  # seconds for which `refresh` reuses a result that is not
 REFRESH_TIMEOUT = PROBE_TIMEOUT + 1  # seconds; enough to notice a firewall that drops packets
 _NAME_NOT_FOUND_ERRORS = (socket.EAI_NONAME, socket.EAI_NODATA)
 _CLOUDFLARE_CANNOT_CONNECT = ("521", "522", "523", "525")  # HTTP statuses
+_CLOUDFLARE_GETS_NO_RESPONSE = ("520", "524")  # after it has connected
 _CLOUDFLARE_REJECTS_CERTIFICATE = "526"
+_CLOUDFLARE_CANNOT_FIND_ORIGIN = "530"  # a DNS record or a Tunnel is broken
 _HTTPS_PROBE_TIMEOUT = PROBE_TIMEOUT / 2  # seconds; both probes of an address must fit in one recheck
 _MAX_LISTED_NODES = 3  # node addresses listed in a message
 
@@ -175,7 +177,15 @@ def _cloudflare_problem(result: ProbeResult, prober: ProxyProber) -> HostnamePro
     if result.status in _CLOUDFLARE_CANNOT_CONNECT:
         hint = f"open ports {HTTP_PORT} and {HTTPS_PORT}/TCP to Cloudflare, and {_dns_hint(prober)}"
         return HostnameProblem(f"Cloudflare cannot connect to the cluster (status {result.status})", hint)
-    hint = f"exempt /.well-known/ from Cloudflare's challenges, redirects and Access rules, and {_dns_hint(prober)}"
+    if result.status in _CLOUDFLARE_GETS_NO_RESPONSE:
+        hint = f"check the nodes' proxies with `shoal doctor`, and {_dns_hint(prober)}"
+    elif result.status == _CLOUDFLARE_CANNOT_FIND_ORIGIN:
+        hint = f"check that cloudflared runs if you use a Tunnel, or else {_dns_hint(prober)}"
+    else:
+        hint = (
+            "exempt /.well-known/ from Cloudflare's challenges, redirects and Access rules, turn off Bot Fight Mode, "
+            f"which allows no exemptions, and {_dns_hint(prober)}"
+        )
     return HostnameProblem(f"Cloudflare returns status {result.status} instead of the cluster's response", hint)
 
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from email.utils import formatdate
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -17,8 +18,8 @@ from manager.api import web_doctor
 from manager.store.base import PutObject, StoreView
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
-from manager.web_dns import HostnameChecker, HostnameProblem, _dns_hint
-from manager.web_probe import ProxyProber
+from manager.web_dns import HostnameChecker, HostnameProblem, _check_address, _dns_hint
+from manager.web_probe import ProbeResult, ProxyProber
 from tests.harness.ports import free_port
 from tests.unit.manager.api.api import Api
 
@@ -167,3 +168,14 @@ async def test_firewall_is_suspected_only_once_the_proxy_has_started(
         await store.commit([PutObject(Cluster(id="c")), PutObject(node)])
         await checker.check_hosts(store.view(), [SHOP])
     assert hint in checker.problems[SHOP].hint
+
+
+@pytest.mark.parametrize(
+    ("status", "advice"), [(403, "Bot Fight Mode"), (520, "shoal doctor"), (524, "shoal doctor"), (530, "cloudflared")]
+)
+async def test_cloudflare_advice_depends_on_the_status(status: int, advice: str) -> None:
+    response = f"HTTP/1.1 {status} Error\r\nserver: cloudflare\r\n\r\n"
+    prober = Mock(nodes={}, probe=AsyncMock(return_value=ProbeResult("unexpected response", 80, response)))
+    problem = await _check_address("192.0.2.1", "shop.example.com", prober, is_https_only=False)
+    assert advice in problem.hint
+    assert ("/.well-known/" in problem.hint) == (status == 403)
