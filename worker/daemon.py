@@ -27,6 +27,7 @@ from worker.agent.host import EngineTaskHost
 from worker.agent.host_paths import HostPathReporter
 from worker.agent.metrics import SessionMetrics
 from worker.agent.naming import find_stopped_name_holder
+from worker.agent.node_health import NodeHealthMonitor
 from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.agent.shutdown import HostShutdown
 from worker.agent.standby_images import StandbyImages
@@ -192,8 +193,16 @@ class WorkerDaemon:
         self._sampler = UsageSampler(settings.root, runtime, networks, self._proxy, self._containers)
         self._connection, self._session_metrics = CurrentConnection(), SessionMetrics()
         self._resetter = ConnectionResetter(networks.task_connections)
+        self._node_health = NodeHealthMonitor(
+            self._proxy.health,
+            lambda: membership.node_id,
+            self._connection,
+            self._containers.list,
+            networks.task_connections.find_unreachable,
+            settings.peers_port,
+        )
         self._backend_filter = UnreachableBackendFilter(
-            [self._resetter, self._services, self._proxy],
+            [self._resetter, self._services, self._proxy, self._node_health],
             self._connection.is_responsive,
             networks.task_connections.find_unreachable,
         )
@@ -345,6 +354,7 @@ class WorkerDaemon:
             group.create_task(self._proxy.run(), name="proxy")
             group.create_task(run_with_restarts("reset connections", self._resetter.run), name="reset connections")
             group.create_task(run_with_restarts("probe backends", self._backend_filter.run), name="probe backends")
+            group.create_task(run_with_restarts("node health", self._node_health.run), name="node health")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._import_host.helpers.run(), name="import helpers")
@@ -378,7 +388,9 @@ class WorkerDaemon:
     def _create_host_shutdown(self) -> HostShutdown:
         drain_task = partial(self._host.drain_for_shutdown, self._session)
         reporter = self._session.shutdown_reporter
-        return HostShutdown(self._containers, self._quiescer, self._replicator, reporter, drain_task)
+        return HostShutdown(
+            self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health.report_shutdown
+        )
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
         blobs = BlobServer(self._images.components.blobs, self._sharing.downloads, lambda: self._peer_server.grant_key)

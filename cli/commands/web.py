@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from cli.api.errors import CliError
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import Decorator
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from common.responses.web import RouteJson, WebSettingsJson
 
 WEB_PATH = "/shoal/v1/cluster/web"
+MAX_PORT_DIGITS = 5
 COLUMNS: ColumnsOf[RouteJson] = {
     "Address": ("ADDRESS", lambda a: a.get("Shown") or a["URL"]),
     "Service": ("SERVICE", lambda a: a["Service"]),
@@ -88,7 +90,7 @@ def renew(session: CliSession, name: str) -> None:
         "shoal web update --email ops@example.com",
         "shoal web update --dns cloudflare --dns-file token.txt",
         "shoal web update --acme https://ca.example.com/acme/directory --acme-roots ca.pem",
-        "shoal web update --trusted 10.1.0.0/16",
+        "shoal web update --trusted 10.1.0.0/16 --health-port 8404",
     ],
 )
 @click.option("--acme", "directory", metavar="URL", help="ACME directory URL (default Let's Encrypt)")
@@ -114,6 +116,11 @@ def renew(session: CliSession, name: str) -> None:
 @click.option(
     "--proxy-protocol", type=click.Choice(["on", "off"]), help="Whether trusted proxies use the PROXY protocol"
 )
+@click.option(
+    "--health-port",
+    metavar="PORT",
+    help="Serve a health URL for load balancers on this port of every node, or 0 for none",
+)
 @route_labels_option("--labels", "--web-labels")
 @click.pass_obj
 def update(
@@ -128,6 +135,7 @@ def update(
     dns_file: str | None,
     trusted: tuple[str, ...],
     proxy_protocol: str | None,
+    health_port: str | None,
     labels: str | None,
 ) -> None:
     """Without options, shows the current settings. An empty value clears a setting."""
@@ -144,6 +152,7 @@ def update(
         "DNSSettings": dns_settings,
         "Trusted": [network for network in trusted if network] if trusted else None,
         "ProxyProtocol": proxy_protocol and proxy_protocol == "on",
+        "HealthPort": _parse_health_port(session, health_port),
         **route_labels_setting(labels),
     }
     changes = {field: value for field, value in changes.items() if value is not None}
@@ -162,3 +171,13 @@ def update(
 def _fetch_settings(session: CliSession) -> WebSettingsJson:
     settings: WebSettingsJson = session.client.get(f"{WEB_PATH}/settings")
     return settings
+
+
+def _parse_health_port(session: CliSession, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if text and not (text.isascii() and text.isdecimal() and len(text) <= MAX_PORT_DIGITS):
+        raise click.UsageError(f"invalid health port {text!r}: expected a port number, or 0 to disable it")
+    if "HealthPort" not in _fetch_settings(session):
+        raise CliError("the cluster runs an older release that has no health URL: run `shoal cluster upgrade` first")
+    return int(text or 0)

@@ -58,6 +58,7 @@ SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_ho
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
 HOST_PATH_REPORTS = "host path reports"  # an older node would drop `Assignments.host_paths`
+HEALTH_URL = "health URL"  # an older manager or node would drop `WebSettings.health_port`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -84,4 +85,5 @@ SUPPORTED_FEATURES = [
     SLOT_VOLUME_MOVES,
     COMPOSE_IMPORTS,
     HOST_PATH_REPORTS,
+    HEALTH_URL,
 ]

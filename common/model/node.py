@@ -100,6 +100,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
+    - `health_port_error`: why its proxy cannot listen on the health port, if it cannot.
     - `is_server`: no browser runs on it, so it serves no automatic `localhost` routes.
     - `is_development`: it runs with the `dev` setting. Such a node is never a server, and is its cluster's only node.
     - `haproxy_version`: the major and minor version; empty until its proxy has started.
@@ -149,6 +150,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     route_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     suspected_routes: dict[str, datetime] = {}
     proxy_listen: ProxyListenConfig = ProxyListenConfig()
+    health_port_error: str = ""
     is_server: bool = False
     is_development: bool = False
     haproxy_version: tuple[int, ...] = ()

@@ -174,6 +174,7 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     - `dns`, `sealed_dns`: the DNS-01 provider and its encrypted settings.
     - `trusted`: the networks of front proxies that are trusted to report the client address, by the PROXY protocol if
       `proxy_protocol` is set.
+    - `health_port`: the port of every node's health URL, or 0.
     - `traefik`: Traefik labels also define routes.
     - `account`, `sealed_account_key`, `thumbprint`: the account URL, its key, and the key's thumbprint for HTTP-01 challenges.
     """
@@ -188,6 +189,7 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     sealed_dns: Masked[bytes] = b""
     trusted: list[str] = []
     proxy_protocol: bool = False
+    health_port: int = 0
     traefik: bool = False
     account: str = ""
     sealed_account_key: Masked[bytes] = b""

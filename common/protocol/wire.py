@@ -158,6 +158,7 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     accounts: dict[str, bytes] = {}
     pages: dict[str, bytes] = {}
     client_cas: dict[str, bytes] = {}
+    health_port: int = 0
 
 
 class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -168,7 +169,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     - `homes`: the placements of volumes whose data is, was or will be on this node. Their `states` show which nodes have
       replicas.
     - `certificates`: the certificates and keys for routes.
-    - `web`: a single object, present once any route exists.
+    - `web`: a single object, present once any route or a health port exists.
     - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
     - `standby`: by stack, the tasks that this node would run after a failover. It only pulls their images.
     - `host_paths`: the paths that services mount read-only, whose state the node reports. The values are always True.

@@ -42,5 +42,6 @@ class WebSettingsJson(TypedDict):
     DNS: str
     Trusted: list[str]
     ProxyProtocol: bool
+    HealthPort: NotRequired[int]
     Labels: str
     Account: str

@@ -15,10 +15,10 @@ SETTINGS_ID = "cluster"  # the only key in Assignments.web
 
 
 def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secret]) -> WebSettings | None:
-    """Return the proxy settings, or None if no service has a route."""
-    if not any(view.sizes(Service, "web")):
-        return None
+    """Return the proxy settings, or None if there is neither a route nor a health port."""
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
+    if not any(view.sizes(Service, "web")) and not config.health_port:
+        return None
     routes = [route for service in services_with_routes(view) for route in service.spec.web]
 
     def read_secrets(ids: Iterable[str]) -> dict[str, bytes]:
@@ -31,6 +31,7 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         thumbprint=config.thumbprint,
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
+        health_port=config.health_port,
         accounts=read_secrets(route.basic_auth_secret for route in routes),
         client_cas=read_secrets(route.client_ca for route in routes),
         pages={config.id: config.spec.data for config in configs if config},

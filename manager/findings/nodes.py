@@ -53,6 +53,9 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
     if chain := node.description.blocking_firewall_chain:
         text = f"the firewall on this node blocks published ports or outbound connections of containers ({chain})"
         yield Finding(Kind.FIREWALL, WARNING, node_name(node), text, f"run `{SETUP_COMMAND}` there as root")
+    if error := node.description.health_port_error:
+        hint = "free the port on that node, or choose another one with `shoal web update --health-port PORT`"
+        yield Finding(Kind.PORT_CONFLICT, WARNING, node_name(node), f"this node has no health URL: {error}", hint)
     if has_routes and node.description.proxy_error:
         text = f"the proxy on this node is not serving routes: {node.description.proxy_error}"
         yield Finding(Kind.NODE_PROXY, WARNING, node_name(node), text, PORT_CONFLICT_HINT)

@@ -224,6 +224,8 @@ def _check_static_ip(spec: ServiceSpec, network: Network, address: str) -> None:
 def reserved_ports(view: StoreView, *, wireguard_enabled: bool) -> Iterator[tuple[str, int, str]]:
     """Yield (protocol, port, purpose) for each port that the cluster itself uses."""
     cluster = next(iter(view.all(Cluster)), None)
+    if cluster is not None and cluster.web.health_port:
+        yield "tcp", cluster.web.health_port, "the health URL"
     if cluster is None or cluster.implicit:
         return
     yield "udp", cluster.data_path_port, "the data path of overlay networks"

@@ -9,6 +9,7 @@ from common.compose.variables import is_project_key
 from common.errors import Conflict
 from common.model import (
     BackupTarget,
+    Cluster,
     ClusterCredentials,
     Node,
     Receiver,
@@ -23,6 +24,7 @@ from common.model import (
 from common.model.feature_gates import (
     BASELINE_FEATURES,
     ENV_FILES,
+    HEALTH_URL,
     MAINTENANCE,
     OPERATIONS,
     STACK_BUILDS,
@@ -104,6 +106,8 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
         parts.append(f"in-place restores ({summarize_names(names)})")
     if MAINTENANCE not in features and (names := [each.spec.name for each in view.all(Service) if each.maintenance]):
         parts.append(f"services in maintenance ({summarize_names(names)})")
+    if HEALTH_URL not in features and any(cluster.web.health_port for cluster in view.all(Cluster)):
+        parts.append("health ports")
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_env_files(view, features)
     parts += _describe_ignored_references(view, features)

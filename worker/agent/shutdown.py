@@ -44,11 +44,13 @@ class HostShutdown:
     replicator: VolumeReplicator
     reporter: ShutdownReporter
     drain_task: Callable[[Container], Awaitable[None]]
+    fail_health_url: Callable[[], None]
 
     async def run_if_host_is_stopping(self, engine: asyncio.Task[None], backups: asyncio.Task[None]) -> None:
         """Do nothing if only the daemon is stopping. Both tasks are canceled: they would restart containers, and hold volumes."""
         if not await asyncio.to_thread(is_host_shutting_down):
             return
+        self.fail_health_url()
         sync_deadline = asyncio.get_running_loop().time() + SYNC_DEADLINE
         backups.cancel()
         async with asyncio.TaskGroup() as group:

@@ -11,10 +11,13 @@ from collections.abc import Iterator
 from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
 from worker.proxy import log_records, quoting, response_filter
+from worker.proxy.health import NodeHealth
 from worker.proxy.layout import (
     ACME_HOSTS_MAP,
     CLEARTEXT_SOCKET,
     CRT_LIST_FILE,
+    HEALTH_KEY,
+    HEALTH_MAP,
     PASSTHROUGH_MAP,
     ROUTES_MAP,
     TLS_SOCKET,
@@ -49,6 +52,8 @@ def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
     yield _http_frontend(plan, inner=has_passthrough)
     if any(site.route.login for site in plan.http_sites):
         yield _forward_auth_frontend(plan)
+    if plan.health_sockets:
+        yield _health_frontend(plan)
     yield _default_backend()
     yield _successor_backend(plan)
 
@@ -154,6 +159,22 @@ def _forward_auth_frontend(plan: ProxyConfigPlan) -> str:
             "  http-request set-var(txn.scheme) str(https)",
             f"  {_SET_HOST_RULE}",
             *_routing_rules(),
+        )
+    )
+
+
+def _health_frontend(plan: ProxyConfigPlan) -> str:
+    """Render the frontend for load balancers' health checks. It closes each connection, so no check reaches a replaced process."""
+    body = "content-type text/plain lf-string %[var(txn.health)]"
+    return "\n".join(
+        (
+            "frontend health",
+            *_bind_line("HEALTH", plan.health_sockets),
+            "  option httpclose",
+            *_proxy_protocol_rules(plan),
+            f"  http-request set-var(txn.health) str({HEALTH_KEY}),map_str({HEALTH_MAP})",
+            f"  http-request return status 200 {body} if {{ var(txn.health) -m str {NodeHealth.OK} }}",
+            f"  http-request return status 503 {body}",
         )
     )
 

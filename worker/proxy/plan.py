@@ -32,7 +32,7 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     * `servers` lists the server slot names of each site (worker/proxy/slots.py).
     * `spare` holds the backends reserved for future routes.
     * `sources` are this host's source addresses for connections to tasks.
-    * `http_sockets` and `tls_sockets` are the numbers of listening sockets.
+    * `http_sockets`, `tls_sockets` and `health_sockets` are the numbers of listening sockets.
     * `uncertified` are the hostnames for which no certificate could be created.
     * `max_header_size` is in bytes.
     """
@@ -44,6 +44,7 @@ class ProxyConfigPlan(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     settings: WebSettings = WebSettings()
     http_sockets: int = 0
     tls_sockets: int = 0
+    health_sockets: int = 0
     access_log: bool = False
     uncertified: frozenset[str] = frozenset()
     listen: ProxyListenConfig = ProxyListenConfig()

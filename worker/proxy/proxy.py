@@ -23,10 +23,11 @@ from common.limits import current_limits
 from common.model import NodeDescription
 from common.protocol.wire import Assignments, ServiceEndpoint, WebSettings
 from worker.network.services.balance import IngressMesh
-from worker.network.services.proxy_sockets import ProxySockets
+from worker.network.services.proxy_sockets import HEALTH, ProxySockets
 from worker.proxy import isolation
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.failures.monitor import RequestFailureMonitor
+from worker.proxy.health import ProxyHealth
 from worker.proxy.layout import BACKENDS_FILE
 from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
@@ -80,7 +81,7 @@ class ProxyNetwork(Protocol):
 class WebProxy:
     """Runs this node's reverse proxy. Call `start_up`, then `run`.
 
-    `directory` is HAProxy's tmpfs, and `ca_dir` is the local CA's persistent directory. `wait_for_network` returns once `network`
+    `directory` is HAProxy's tmpfs, and `ca_dir` is the persistent directory with the local CA. `wait_for_network` returns once `network`
     reflects the assignments received so far. `error` explains why this node does not serve routes on some or all ports.
     """
 
@@ -102,6 +103,7 @@ class WebProxy:
         self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log)
         self.traffic = ProxyTraffic(self.processes)
         self.failures = RequestFailureMonitor(self.processes)
+        self.health = ProxyHealth(self.processes, ca_dir, self._changed.set)
         self._servers = ProxyServers(self.processes)
         self._backends = HAProxyBackendAllocator(self.processes.read_json_table(BACKENDS_FILE))
         self._assigned: tuple[list[ServiceEndpoint], ProxyInputs | None] | None = None
@@ -115,6 +117,8 @@ class WebProxy:
         settings = next(iter(assignments.web.values()), WebSettings())
         inputs = ProxyInputs(settings=settings, certificates=assignments.certificates) if confirmed else None
         assigned = [endpoint for endpoint in assignments.endpoints.values() if endpoint.web], inputs
+        if confirmed:
+            self.health.port = settings.health_port
         if assigned != self._assigned:
             self._assigned = assigned
             self._desired_version += 1
@@ -140,6 +144,7 @@ class WebProxy:
         return replace(
             node,
             proxy_error=self.error,
+            health_port_error=self.health.error,
             proxy_listen=self._sockets.config,
             haproxy_version=tuple(self.loader.haproxy_version or ()),
             raw_config_errors=isolation.truncate_errors(self.loader.raw_config_errors),
@@ -149,6 +154,7 @@ class WebProxy:
 
     async def start_up(self) -> None:
         """Adopt the process, sockets and server state of a previous daemon."""
+        self.health.load()
         try:
             await self.processes.adopt_running()
             if self.processes.pid:
@@ -221,20 +227,27 @@ class WebProxy:
 
     async def _reconcile(self, desired: DesiredProxyState) -> None:
         self._reconcile_delay = _RETRY_DELAY
-        if not desired.sites:
+        await self.health.save_port()
+        if not desired.sites and not self.health.port:
             if desired.inputs is not None or not self.processes.pid:
                 self._tear_down()
         else:
             opened_generation = None
             try:
                 version = await self.loader.check_version()
-                self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(desired.sites))
+                self._open_sockets(desired.sites)
+                is_health_current = not self.health.port or await self.health.publish_state()
                 opened_generation = self._sockets.generation
                 listen_errors = ", ".join(self._describe_listen_errors())  # now, while the ports have these owners
                 update = self._servers.update(desired.sites, desired.tasks, desired.held, desired.preferred, version)
                 async with update as in_sync:
                     await self._sync_routes(desired, version, in_sync)
-                if self._sockets.conflicts or self._sockets.missing_addresses:
+                if (
+                    self._sockets.conflicts
+                    or self._sockets.missing_addresses
+                    or self.health.error
+                    or not is_health_current
+                ):
                     self._reconcile_delay = PORT_RETRY_INTERVAL
                 elif self.loader.is_fully_applied or desired.inputs is None:
                     self._reconcile_delay = _RENEWAL_CHECK_INTERVAL
@@ -244,8 +257,15 @@ class WebProxy:
                 has_yielded_port = opened_generation not in (None, self._sockets.generation)
                 self._set_error(str(error), warn=not has_yielded_port)
 
+    def _open_sockets(self, sites: tuple[ProxySite, ...]) -> None:
+        if sites:
+            self._sockets.open(self._describe_port_owner, loopback_only=is_localhost_only(sites))
+        else:
+            self._sockets.shut_down_route_ports()
+        self.health.error = self._sockets.open_health_port(self.health.port, self._describe_port_owner)
+
     def _tear_down(self) -> None:
-        self._sockets.shut_down()
+        self._open_sockets(())
         self.processes.drain_and_delete_files()
         self._servers.clear()
         self.loader.clear()
@@ -271,6 +291,7 @@ class WebProxy:
             settings=inputs.settings,
             http_sockets=self._sockets.count("PLAIN"),
             tls_sockets=self._sockets.count("SECURE"),
+            health_sockets=self._sockets.count(HEALTH),
             access_log=self._access_log.logs_all_requests,
             listen=self._sockets.config,
             max_header_size=current_limits().web_headers << 10,

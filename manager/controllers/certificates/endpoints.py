@@ -1,4 +1,4 @@
-"""Admin endpoints for the ACME settings and the proxy's trusted networks. Secrets are never returned."""
+"""Admin endpoints for the ACME settings and the proxy's settings. Secrets are never returned."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DN
 from manager.state.vault import Vault
 from manager.state.web_certificates import get_web_config, names_in_use
 from manager.store.base import Change, PutObject, StoreView
+from manager.validation.health_port import check_health_port
 
 LABEL_FORMATS = ("", "traefik")
 
@@ -46,6 +47,7 @@ class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     dns_settings: dict[str, str] = {}
     trusted: list[str] | None = None
     proxy_protocol: bool | None = None
+    health_port: int | None = None
     labels: str | None = None
 
 
@@ -67,6 +69,7 @@ class WebSettingsApi(Endpoints):
             "DNS": config.dns,
             "Trusted": config.trusted,
             "ProxyProtocol": config.proxy_protocol,
+            "HealthPort": config.health_port,
             "Labels": "traefik" if config.traefik else "",
             "Account": config.account,
         }
@@ -78,6 +81,8 @@ class WebSettingsApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             (cluster,) = view.all(Cluster)
+            if body.health_port and body.health_port != cluster.web.health_port:
+                check_health_port(view, body.health_port)
             cluster = replace(cluster, web=_apply_settings(cluster.web, body, self._context.vault))
             retries = apply_settings_change(view, get_web_config(view), cluster.web)
             return [PutObject(cluster), *retries, *traefik_setting_updates(view, cluster)], None
@@ -119,6 +124,8 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         fields["sealed_dns"] = (
             vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings)) if dns else b""
         )
+    if request.health_port is not None:
+        fields["health_port"] = request.health_port
     if request.labels is not None:
         fields["traefik"] = request.labels == "traefik"
     changed = replace(config, **fields)

@@ -218,7 +218,7 @@ class LocalNetworkManager:
         return next(users, "") or self._cluster.describe_port_owner(protocol, port)
 
     def _describe_port_owner(self, protocol: str, port: int) -> str:
-        web = "the web proxy" if protocol == "tcp" and self.proxy_sockets.is_listening_on(port) else ""
+        web = "the web proxy" if protocol == "tcp" and self.proxy_sockets.is_using_port(port) else ""
         return self.describe_port_publisher(protocol, port) or web
 
     def _is_exposed_on_host(self, port: int) -> bool:

@@ -1,4 +1,4 @@
-"""Owns the listening HTTP and HTTPS sockets, which the daemon passes to HAProxy.
+"""Owns the listening HTTP, HTTPS and health sockets, which the daemon passes to HAProxy.
 
 HAProxy therefore needs no privileges to bind, and no connection is refused during a reload. A new daemon recovers the sockets
 from the running process.
@@ -19,6 +19,7 @@ from worker.runtime.syscalls import dup_from_process
 
 _LOOPBACK_ADDRESSES, _WILDCARD_ADDRESSES = ("127.0.0.1", "::1"), ("0.0.0.0", "::")
 _BACKLOG = 4096
+HEALTH = "HEALTH"  # the kind of the health port's sockets
 
 
 class ProxySockets:
@@ -42,7 +43,7 @@ class ProxySockets:
         self._ports = {"PLAIN": config.http_port, "SECURE": config.https_port}  # keyed by environment variable prefix
         self._loopback_only = not config.addresses  # until `open` is called, for adopted sockets
         self._on_yield = on_yield
-        self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in self._ports}
+        self._listeners: dict[str, list[socket.socket]] = {kind: [] for kind in (*self._ports, HEALTH)}
         self.conflicts: set[int] = set()
         self.missing_addresses: set[str] = set()
         self.generation = 0
@@ -73,6 +74,30 @@ class ProxySockets:
                 self.conflicts.add(port)
             if self._foreign is not None:
                 self._foreign.record_bind_result(port, is_in_use=port in self.conflicts)
+
+    def open_health_port(self, port: int, published: Callable[[int], str]) -> str:
+        """Listen on the port, or on none if it is 0. Return why that is not possible, or ""."""
+        if port != self._health_port:
+            self._shut_down_port(HEALTH)
+        if not port:
+            return ""
+
+        owner = "the proxy" if port in self.config.ports else published(port)
+        if owner:
+            self._shut_down_port(HEALTH)
+            return f"port {port} is in use by {owner}"
+        try:
+            self._listen(HEALTH, port, tuple(self.config.addresses) or _WILDCARD_ADDRESSES)
+        except OSError as error:
+            self._shut_down_port(HEALTH)
+            if error.errno == errno.EADDRINUSE:
+                return f"port {port} is in use by another process"
+            return f"cannot listen on port {port}: {error.strerror}"
+        return ""
+
+    @property
+    def _health_port(self) -> int:
+        return next((sock.getsockname()[1] for sock in self._listeners[HEALTH]), 0)
 
     def describe_foreign_port(self, port: int) -> str:
         """Explain why `localhost` routes do not use the port even if it is free, or return ""."""
@@ -128,9 +153,10 @@ class ProxySockets:
         """Close only the daemon's descriptors. HAProxy keeps listening."""
         for sock in (sock for socks in self._listeners.values() for sock in socks):
             sock.close()
-        self._listeners = {kind: [] for kind in self._ports}
+        self._listeners = {kind: [] for kind in self._listeners}
 
-    def shut_down(self) -> None:
+    def shut_down_route_ports(self) -> None:
+        self.conflicts, self.missing_addresses = set(), set()
         for kind in self._ports:
             self._shut_down_port(kind)
 
@@ -139,6 +165,10 @@ class ProxySockets:
 
     def is_listening_on(self, port: int) -> bool:
         return any(self._listeners[kind] for kind, number in self._ports.items() if number == port)
+
+    def is_using_port(self, port: int) -> bool:
+        """Return whether the proxy listens on the port, for routes or for the health URL."""
+        return self.is_listening_on(port) or 0 < port == self._health_port
 
     def fds_by_variable(self) -> dict[str, int]:
         """Return the descriptors, keyed by the environment variables that the configuration references."""
@@ -151,7 +181,7 @@ class ProxySockets:
         """Duplicate the listening sockets that were passed to a running HAProxy. Raises OSError."""
         for name, fd in sorted(_read_environment(pid).items()):
             kind = name.rstrip("0123456789")
-            if kind in self._ports:
+            if kind in self._listeners:
                 sock = socket.socket(fileno=dup_from_process(pid, int(fd)))
                 if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
                     self._listeners[kind].append(sock)

@@ -427,3 +427,21 @@ async def test_expiring_client_ca_is_reported_unless_it_has_a_successor(manager:
     findings = create_finder(manager.context, manager.store.view()).check_all()
     finding = next(each for each in findings if each.kind is Kind.CERTIFICATE_SECRET)
     assert finding.text == "the certificate of client CA old expires in 3 hours"
+
+
+async def test_health_port_must_be_free_and_is_then_reserved(manager: Api) -> None:
+    def publishing(port: int) -> dict[str, object]:
+        return {
+            "Name": f"app{port}",
+            "TaskTemplate": {"ContainerSpec": {"Image": "app"}},
+            "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": port}]},
+        }
+
+    await manager.call("POST", "/services/create", publishing(8080))
+    for port, problem in ((8080, "service app8080"), (30000, "automatically published"), (70000, "invalid")):
+        _, text = await manager.expect_error("POST", f"{PATH}/settings", {"HealthPort": port})
+        assert problem in text
+
+    assert await manager.call("POST", f"{PATH}/settings", {"HealthPort": 8404}) == (204, None)
+    _, text = await manager.expect_error("POST", "/services/create", publishing(8404))
+    assert "the health URL" in text

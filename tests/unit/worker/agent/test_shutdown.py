@@ -58,7 +58,9 @@ class FakeNode:
         replicator: Any = SimpleNamespace(
             stop_periodic_syncs=lambda: None, replicated_volume_names=lambda: ["data"], sync_stopped_volume=self.sync
         )
-        shutdown = HostShutdown(containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0))
+        shutdown = HostShutdown(
+            containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0), lambda: None
+        )
 
         async def run(loop: asyncio.AbstractEventLoop) -> None:
             started_at = loop.time()

@@ -25,7 +25,7 @@ def test_only_a_requested_route_takes_a_port_that_another_program_has_held(
         sockets = ProxySockets(config, lambda: None, foreign=foreign)
         sockets.open(lambda _: "", loopback_only=loopback_only)
         is_listening = sockets.is_listening_on(config.http_port)
-        sockets.shut_down()
+        sockets.shut_down_route_ports()
         return is_listening
 
     with socket.create_server(("127.0.0.1", config.http_port)):

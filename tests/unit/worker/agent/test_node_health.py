@@ -1,0 +1,87 @@
+"""Tests when a node fails its health URL."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from common.model import Task, TaskState, WebRoute
+from common.protocol.wire import Assignments, Backend, Peer, ServiceEndpoint
+from worker.agent.connection import CurrentConnection
+from worker.agent.node_health import NodeHealthMonitor
+from worker.engine.container.container import SERVICE_LABEL
+from worker.network.liveness.losses import TaskAddress
+from worker.proxy.health import NodeHealth
+
+LOCAL_MANAGER = "unix:///run/shoal/manager.sock"
+
+
+def create_monitor(
+    states: list[NodeHealth],
+    *,
+    nodes: tuple[str, ...] = ("own", "other"),
+    reachable: tuple[str, ...] = (),
+    manager: str = "",
+    container: str = "",
+    has_route: bool = True,
+    is_assigned: bool = False,
+) -> NodeHealthMonitor:
+    async def find_unreachable(addresses: set[TaskAddress]) -> set[TaskAddress]:
+        return {each for each in addresses if each.address not in reachable}
+
+    async def probe_host(address: str) -> bool:
+        return address.removesuffix(":7946") in ("own", *reachable)
+
+    current = CurrentConnection()
+    current.connection = SimpleNamespace(address=manager, is_responsive=True) if manager else None
+    labels = {SERVICE_LABEL: "other" if container == "unrouted" else "shop"}
+    local = SimpleNamespace(running=bool(container), suspended=container == "suspended", labels=labels)
+    health = SimpleNamespace(set_state=states.append)
+    monitor = NodeHealthMonitor(health, lambda: "own", current, lambda: [local], find_unreachable, 7946, probe_host)
+
+    routes = [WebRoute(host="shop.example.com")] if has_route else []
+    task = Task(id="t", service_id="shop", desired_state=TaskState.READY)
+    assignments = Assignments(
+        tasks={"t": task} if is_assigned else {},
+        endpoints={
+            "shop": ServiceEndpoint(
+                service_id="shop",
+                service_name="shop",
+                network_id="ingress",
+                web=routes,
+                backends=[Backend(task_id="r", node_id="other", address="task")],
+            )
+        },
+        peers={id: Peer(network_id="ingress", node_id=id, host=id, addresses=[id]) for id in nodes},
+    )
+    monitor.set_desired(assignments, confirmed=True)
+    return monitor
+
+
+@pytest.mark.parametrize(
+    ("situation", "expected"),
+    [
+        ({}, NodeHealth.ISOLATED),
+        ({"manager": LOCAL_MANAGER}, NodeHealth.ISOLATED),
+        ({"container": "suspended", "is_assigned": True}, NodeHealth.ISOLATED),
+        ({"container": "unrouted"}, NodeHealth.ISOLATED),
+        ({"container": "running"}, NodeHealth.OK),
+        ({"manager": LOCAL_MANAGER, "is_assigned": True}, NodeHealth.OK),
+        ({"manager": "10.0.0.1:2377"}, NodeHealth.OK),
+        ({"nodes": ("own",)}, NodeHealth.OK),
+        ({"nodes": ("own", "other", "third"), "reachable": ("third",)}, NodeHealth.OK),
+        ({"reachable": ("task",)}, NodeHealth.OK),
+        ({"has_route": False}, NodeHealth.OK),
+    ],
+)
+async def test_only_an_isolated_node_without_a_routed_task_fails(situation: dict, expected: NodeHealth) -> None:
+    states: list[NodeHealth] = []
+    await create_monitor(states, **situation).check()
+    assert states == [expected]
+
+
+async def test_shutdown_outlasts_later_checks() -> None:
+    states: list[NodeHealth] = []
+    monitor = create_monitor(states, container="running")
+    monitor.report_shutdown()
+    await monitor.check()
+    assert states == [NodeHealth.SHUTTING_DOWN]
