@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 from threading import BoundedSemaphore, Thread
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -22,6 +22,9 @@ from cli.develop.targets import FileSyncTarget
 from cli.names.older_managers import is_older_manager_error
 from cli.terminal.frames import StdioFrameDecoder
 from common.aio.backoff import Backoff
+
+if TYPE_CHECKING:
+    from common.responses.services import SyncRecordedJson
 
 _STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
 _SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concurrently
@@ -137,7 +140,8 @@ class ContainerFileSyncer:
         """Have the managers record the sync, so that the next deploy undoes it. Return the task's service version."""
         path = CLUSTER_PATH + object_path("services", self.target.service, "synced")
         try:
-            return int(self._client.post(path, task=self.target.task)["Version"])
+            recorded: SyncRecordedJson = self._client.post(path, task=self.target.task)
+            return recorded["Version"]
         except ApiError as error:
             if not is_older_manager_error(error):
                 raise

@@ -15,6 +15,12 @@ class ServicesStartedJson(TypedDict):
     Skipped: list[str]
 
 
+class SyncRecordedJson(TypedDict):
+    """Describes the response of POST /cluster/services/{id}/synced. `Version` is that of the task's spec."""
+
+    Version: int
+
+
 class PinJson(TypedDict):
     Service: str
     Slot: int

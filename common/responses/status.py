@@ -67,7 +67,7 @@ class ProblemJson(TypedDict):
     Check: str
     Subject: str
     SubjectType: NotRequired[str]
-    Stack: str
+    Stack: NotRequired[str]
     InProgress: NotRequired[bool]
     Text: str
     Remedy: str

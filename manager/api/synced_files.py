@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.errors import Conflict
 from common.model import Service, Task
+from common.responses.services import SyncRecordedJson
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
@@ -28,7 +29,7 @@ class SyncedFilesApi(Endpoints):
     async def record_sync(self, request: web.Request) -> web.Response:
         task_id = request.query.get("task", "")
 
-        def build(view: StoreView) -> tuple[Sequence[Change], dict[str, int]]:
+        def build(view: StoreView) -> tuple[Sequence[Change], SyncRecordedJson]:
             service = require_object(view, Service, request.match_info["id"])
             task = view.get(Task, task_id)
             if task is None or task.service_id != service.id:

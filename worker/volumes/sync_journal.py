@@ -103,7 +103,7 @@ def record_sync(directory: JournaledDirectory, changes: Mapping[str, FileState],
 
 def _with_implied_changes(root: int, changes: Mapping[str, FileState]) -> dict[str, FileState]:
     """Add the missing parents that a sync creates, and the contents of the directories that it removes."""
-    implied = {}
+    implied: dict[str, FileState] = {}
     for name, state in changes.items():
         if state != ABSENT:
             missing = (parent for parent in ancestors(name) if find_status(root, parent) is None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,6 +14,9 @@ from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from common.text.sizes import format_size
+
+if TYPE_CHECKING:
+    from common.responses.registry import GarbageCollectionJson
 
 _COLLECT_PATH = "/shoal/v1/registry/collect"
 
@@ -41,7 +44,7 @@ def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], 
 
 def _prune_registry(session: CliSession) -> None:
     """Delete the registry's copies of the unused images that `up` built. Only a development node has the registry to itself."""
-    report = session.client.post(_COLLECT_PATH, {"grace": 0, "unused_builds": True})
+    report: GarbageCollectionJson = session.client.post(_COLLECT_PATH, {"grace": 0, "unused_builds": True})
     if report["manifests"]:
         print(f"Deleted {report['manifests']} built images from the registry ({format_size(report['size'])})\n")
 
