@@ -24,9 +24,9 @@ PageOpener = Callable[..., Page]
 
 
 @contextmanager
-def chromium() -> Iterator[Browser]:
+def chromium(program: str = "chromium") -> Iterator[Browser]:
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"), args=CHROMIUM_FLAGS)
+        browser = playwright.chromium.launch(executable_path=shutil.which(program), args=CHROMIUM_FLAGS)
         yield browser
         browser.close()
 

@@ -120,8 +120,12 @@ def serve_images(servers: Servers, others: dict[str, bytes] | None = None) -> No
     }
     start_mirror(servers.lab, images | (others or {}))
     for host in servers.hosts:
-        (host.root / "etc/shoal").mkdir(exist_ok=True)
-        (host.root / "etc/shoal/shoald.toml").write_text(f'registry-mirrors = ["{MIRROR_URL}"]\n')
+        use_mirror(host)
+
+
+def use_mirror(host: Host) -> None:
+    (host.root / "etc/shoal").mkdir(exist_ok=True)
+    (host.root / "etc/shoal/shoald.toml").write_text(f'registry-mirrors = ["{MIRROR_URL}"]\n')
 
 
 def running_task(servers: Servers, service: str, field: str) -> str:
