@@ -213,13 +213,18 @@ def test_one_off_command_exchanges_files_with_the_client(shop: Project, tmp_path
 def test_stopped_service_keeps_its_logs_and_files(shop: Project) -> None:
     shop.output("exec", "web", "sh", "-c", "echo kept >/report")
     shop.output("compose", "stop", "web")
-    assert shop.output("compose", "logs", "--no-log-prefix", "--tail", "5", "web") == "web here\n"
+    assert set(shop.output("compose", "logs", "--no-log-prefix", "--tail", "5", "web").splitlines()) == {"web here"}
     assert shop.output("compose", "ps", "-a", "--format", "{{.State}}", "web") == "exited\n"
     shop.output("compose", "cp", "web:/report", "report")
     assert (shop.directory / "report").read_text() == "kept\n"
 
     shop.output("compose", "start", "web")
     assert shop.output("exec", "-T", "web", "cat", "/report") == "kept\n"
+
+    def read_tail() -> list[str]:
+        return shop.output("compose", "logs", "--no-log-prefix", "--tail", "5", "web").splitlines()
+
+    until(lambda: len(read_tail()) > 1, "the tail has the lines of the new task and of the one that it replaced")
 
 
 def test_services_are_created_and_removed_one_by_one(shop: Project) -> None:

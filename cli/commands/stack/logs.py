@@ -93,8 +93,6 @@ def print_service_logs(
                 raise
             if query.get("grep"):
                 raise CliError(f"--grep requires newer managers: upgrade the cluster ({error.reason})") from None
-    if query.get("tail", "all") != "all":
-        query = {**query, "replaced": False}
     if match.stack:
         print_stream(stack_api_path(match.stack, "logs"), False)
     elif query.get("follow") and len(match.services) > 1:
