@@ -70,9 +70,9 @@ class PinnedContext:
         index = self.addresses.index(address)
         self.addresses = self.addresses[index:] + self.addresses[:index]
 
-    def reset_to_home(self) -> None:
-        """Forget the cluster, because the context's node has left it."""
-        self.addresses = [self.home]
+    def reset_to(self, address: str) -> None:
+        """Forget the cluster, because the node at `address` has left it."""
+        self.addresses = [address]
         self.cluster_id = ""
 
     def save(self) -> None:

@@ -12,7 +12,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
-from cli.membership_target import select_own_node
+from cli.membership_target import follow_restored_cluster, select_own_node
 from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
 from common.errors import ShoalError
@@ -110,6 +110,7 @@ def restore(
     print(
         f"Restored cluster {header.cluster_id} to its state as of {header.created_at}. Node {node} is its only manager."
     )
+    follow_restored_cluster(session)
 
 
 def read_backup(file: str, passphrase_file: str) -> tuple[files.BackupHeader, bytes]:

@@ -17,7 +17,7 @@ from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option
 from cli.flags.usage import as_usage_error
-from cli.membership_target import select_own_node
+from cli.membership_target import follow_restored_cluster, select_own_node
 from cli.session import CliSession
 from cli.show.progress import print_progress_messages
 from cli.show.prompt import confirm, is_interactive
@@ -112,6 +112,8 @@ def recover(
             "Nothing was changed.",
         )
     _send_request(session, request, show_summary=not needs_preview)
+    if not request.dry_run:
+        follow_restored_cluster(session)
 
 
 def _uses_backup_ids(request: RecoverRequest) -> bool:

@@ -12,7 +12,7 @@ from cli.api.errors import ApiError, ConnectError
 from cli.api.ssh import SshDestination, parse_ssh_destination
 from cli.endpoint import ConnectionOptions
 from cli.main import run_command_line
-from cli.membership_target import changing_cluster, select_own_node
+from cli.membership_target import changing_cluster, follow_restored_cluster, select_own_node
 from cli.provision.saved_context import find_logins
 from cli.session import CliSession
 from common.model import Cluster
@@ -187,6 +187,23 @@ def test_reinstalled_server_accepts_only_a_restore(servers: FakeServers) -> None
     servers.form("prod", "b", generation=2)
     assert selected_host() == "b"
     assert listed_hosts() == ["b"]
+
+
+@pytest.mark.parametrize("options", ["", ",host=ssh://root@b"])
+def test_context_follows_a_new_server_into_the_recovered_cluster(servers: FakeServers, options: str) -> None:
+    servers.infos = {}
+    servers.form("new", "a")
+    use_context("a", options=options)
+    session = new_session()
+    select_own_node(session, allow_standalone=True)
+
+    servers.form("recovered", "a")
+    follow_restored_cluster(session)
+    assert selected_host() == "a"
+
+    servers.form("other", "a")
+    with pytest.raises(ConnectError, match="belongs to another cluster"):
+        selected_host()
 
 
 def test_restored_copy_does_not_replace_the_running_cluster(servers: FakeServers) -> None:
