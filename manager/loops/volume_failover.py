@@ -279,6 +279,8 @@ class VolumePlacementLoop:
         leader_age = self._leader_age()  # read first, because both ages grow
         is_outage = placement.states[replica_id].restarted and self._heartbeat_age(placement.primary) >= leader_age
         timeout = placement.spec.failover_after / 10**9
+        if view.get(Node, placement.primary) is None:  # a removed node cannot return
+            return timeout
         if is_outage or has_missed_final_sync(view, placement, replica_id):
             return timeout * OUTAGE_TIMEOUT_FACTOR
         return timeout

@@ -284,6 +284,18 @@ def test_failover_waits_longer_after_a_cluster_wide_outage(world: World, primary
     assert database(world) == ((primary, {1, 2}) if primary_returns else (replica, {1}))
 
 
+def test_failover_after_an_outage_does_not_wait_for_a_removed_primary(world: World) -> None:
+    primary, replica, _ = start_database(world, copies=1)
+    world.outage()
+    world.boot(replica)
+    world.wait(FAILOVER_TIME)
+    assert database(world) is None
+
+    assert world.remove_node(primary)
+    world.wait(FAILOVER_TIME)
+    assert database(world) == (replica, {1})
+
+
 def test_restored_volume_is_removed_with_its_stack(world: World) -> None:
     primary, other, _ = start_database(world, copies=0)
     world.back_up()
