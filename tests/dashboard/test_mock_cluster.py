@@ -278,8 +278,8 @@ def test_rejected_action_shows_error(visit, serve):
 
 
 def test_removing_data_of_former_primary_requires_confirmation(visit, serve):
-    page = visit(f"{serve(12).address}#/volumes")
-    page.get_by_role("row").filter(has_text="leftover data").get_by_role("link").first.click()
+    server = serve(12)
+    page = visit(f"{server.address}#/volumes/{server.mock.cluster['services'][3]['name']}_data")
     page.get_by_role("button", name="Remove data.before-2").click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("It may contain writes that exist nowhere else.")

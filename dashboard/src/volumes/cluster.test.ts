@@ -22,9 +22,6 @@ test("the most important condition determines the status", () => {
   const Trouble = "no node can hold a replica";
   const Nodes = [{ Name: "db1", State: "down" }];
   expect(describeHealth({})).toBe("good replicated: ");
-  expect(describeHealth({ Aside })).toBe(
-    "off leftover data: from before a restore or failover: shop_data.before-2 on db2",
-  );
   expect(describeHealth({ Aside, Copies: data.Copies!.slice(1) })).toBe("busy replicating: 1 of 2 replicas");
   expect(describeHealth({ Aside, Trouble })).toBe(`busy degraded: ${Trouble}`);
   expect(describeHealth({ Trouble, Moving: "db2", Closed: true })).toBe(
@@ -33,6 +30,12 @@ test("the most important condition determines the status", () => {
   const Losses = [{ At: "2026-01-01T00:02:00Z", Message: "resumed from a replica", Next: "" }];
   expect(describeHealth({ Trouble, Losses })).toBe("off data lost: resumed from a replica");
   expect(describeHealth({ Trouble, Nodes })).toBe("off unavailable: primary node db1 is down");
+});
+
+test("set-aside data is labeled as leftover, and the live volume is not", () => {
+  const live = { ...data, Aside: [{ Node: "db2", Name: "shop_data.before-2" }] };
+  const volumes = mergeVolumes([live, localVolume("shop_data.before-2", "db2")], [], "db1");
+  expect(volumes.map((volume) => volumeHealth(volume, []).label)).toEqual(["replicated", "leftover data"]);
 });
 
 test("local volumes unknown to the managers are included", () => {

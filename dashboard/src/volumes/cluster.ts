@@ -22,6 +22,7 @@ export interface Volume {
   Home: string; // name of the primary node
   Nodes: { Name: string; State: string }[];
   Services: string[];
+  AsideOf?: string; // the volume whose earlier data this is; set by `mergeVolumes`
   HomeID?: string; // node names are not unique
   HomeState?: string; // older managers omit it
   Size?: number;
@@ -49,7 +50,11 @@ export const localVolume = (Name: string, node: string): Volume => ({
 /** Returns the cluster's volumes plus the local volumes that the managers do not know about. */
 export function mergeVolumes(cluster: readonly Volume[], localNames: readonly string[], node: string): Volume[] {
   const known = new Set(cluster.map(({ Name }) => Name));
-  return [...cluster, ...localNames.filter((name) => !known.has(name)).map((name) => localVolume(name, node))];
+  const local = localNames.filter((name) => !known.has(name)).map((name) => localVolume(name, node));
+  const origins = new Map(cluster.flatMap(({ Name, Aside = [] }) => Aside.map((aside) => [aside.Name, Name] as const)));
+  return [...cluster, ...local].map((volume) =>
+    origins.has(volume.Name) ? { ...volume, AsideOf: origins.get(volume.Name)! } : volume,
+  );
 }
 
 export const toUnixSeconds = (time: string): number => Date.parse(time) / 1000;
@@ -71,7 +76,7 @@ export function volumeHealth(volume: Volume, findings: readonly Finding[]): Heal
 
 /** Labels the volume's state. The most important condition takes precedence. */
 function describeVolumeState(volume: Volume): Health {
-  const { Home, Wanted = 0, Copies = [], Aside = [], Moving, Closed, Note, Trouble } = volume;
+  const { Home, Wanted = 0, Copies = [], AsideOf, Moving, Closed, Note, Trouble } = volume;
   const state = primaryState(volume);
   const readyReplicas = Copies.filter(({ Taken }) => Taken).length;
   if (state && state !== "ready")
@@ -92,9 +97,6 @@ function describeVolumeState(volume: Volume): Health {
       label: "replicating",
       reason: `${readyReplicas} of ${formatCount(Wanted, "replica")}`,
     };
-  if (Aside.length) {
-    const names = Aside.map(({ Name, Node }) => `${Name} on ${Node}`).join(", ");
-    return { tone: "off", label: "leftover data", reason: `from before a restore or failover: ${names}` };
-  }
+  if (AsideOf) return { tone: "off", label: "leftover data", reason: `${AsideOf} before a restore or failover` };
   return { tone: "good", label: Wanted ? "replicated" : "available", reason: "" };
 }
