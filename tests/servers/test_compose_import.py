@@ -154,13 +154,15 @@ def test_site_moves_in_and_back_without_losing_a_write():
         assert site.shell(LIST_DOCKER_FILES) == files
 
         guide = (REPO / "docs/guides/from-docker.md").read_text()
-        script = re.search(r"## Return to Docker Compose.*?```bash\n(.*?)```", guide, re.DOTALL)[1]
+        script = re.search(r"## Return to Docker Compose.*?```bash\n(bash -eu.*?)```", guide, re.DOTALL)[1]
         with site.visitors():
             moved = script.replace("blog_path.uploads", "on_another_node")
             assert site.shell(f"set +e\n{moved}echo $?").split()[-1] != "0"
+            assert "blog still runs" in site.shell(f"set +e\n{script}echo $?")
             assert site.shell(LIST_DOCKER_FILES) == files
             assert not can_start(site, "docker compose up -d")
         with site.visitors():
+            laptop.shoal("down", "-p", "blog")
             site.shell(script)
         assert site.docker_states() == SERVING
 
