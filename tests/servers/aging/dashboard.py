@@ -19,7 +19,9 @@ from tests.servers.aging.commands import cli_command, cli_environment
 from tests.servers.aging.site import CheckFailed, Site
 
 PAGE_TIMEOUT = 30  # seconds, on an idle machine
-_IS_LOADED = """hash => !!(location.hash == hash && document.querySelector("main h1") && !document.querySelector("main [aria-busy=true]"))"""
+_IS_LOADED = """hash => location.hash == hash
+    && !!document.querySelector("main h1")
+    && !document.querySelector("main [aria-busy=true]")"""
 _NEXT_FRAME = "() => new Promise(resolve => requestAnimationFrame(() => setTimeout(resolve)))"
 _LIST_LINKS = """() => [...document.querySelectorAll("main a[href^='#/']")].map(link => link.getAttribute("href"))"""
 _ALWAYS_OPENED = ("stacks", "volumes")  # of other kinds of objects, each pass opens one
