@@ -20,7 +20,7 @@ INTERNAL_ERROR = re.compile(r"internal error|Traceback \(most recent call last\)
 # A command is skipped while the cluster has no such object.
 READ_ONLY_COMMANDS = (
     "cluster backup-schedule show",
-    "compose config",
+    "compose config --stored",
     "compose images",
     "compose logs --tail 5",
     "compose ls",
