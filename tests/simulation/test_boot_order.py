@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, READY_TIMEOUT_LABEL
 from common.model import ServiceMode, ServiceSpec, Task, TaskState, TaskStatus
-from common.model.service import Dependency, Placement, ReplicatedJob
+from common.model.service import Dependency, Global, Placement, ReplicatedJob, TaskRestartPolicy
 from common.reasons import Reason
 from manager.api.task_messages import task_status_message
 from manager.store.base import PutObject
@@ -150,6 +150,27 @@ def test_server_that_boots_first_waits_for_a_dependency_on_the_other() -> None:
     site.settle()
     site.end_tasks(SHUT_DOWN, "db")
     site.require_start_after(START_TIME)
+
+
+def test_global_task_that_was_given_up_during_the_reboot_waits_too() -> None:
+    site = Site()
+    spec = site.service("web").spec
+    no_restart = replace(spec.task_template, restart_policy=TaskRestartPolicy(condition="none"))
+    site.remove("web")
+    site.create("agent", replace(spec, task_template=no_restart, mode=ServiceMode(global_=Global())))
+    site.wait(5)
+    site.set_node("a", state="down")
+    site.wait(30)
+    [lost] = site.tasks("agent")
+
+    site.set_node("a", state="ready")
+    site.settle()
+    site.commit(PutObject(replace(site.view.get(Task, lost.id), status=SHUT_DOWN)))
+    site.end_tasks(SHUT_DOWN, "db")
+    site.wait(START_TIME - 2)
+    assert not site.running("agent")
+    site.wait(6)
+    assert site.running("agent")
 
 
 def test_dependency_whose_node_has_long_been_down_delays_nothing() -> None:

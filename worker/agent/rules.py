@@ -307,10 +307,10 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
     assert tracked.observed is not None
     if tracked.unhealthy:
         return _exit_failure_status(tracked, now, UNHEALTHY_ERROR).with_reason(Reason.UNHEALTHY)
-    if tracked.should_stop:
-        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if tracked.observed.stopped_by_shutdown:
         return _host_shutdown_status(tracked, now).with_reason(Reason.NODE_SHUT_DOWN)
+    if tracked.should_stop:
+        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if tracked.observed.fencing_reason:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
     if tracked.observed.failure:
@@ -324,6 +324,8 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
 
 def _host_shutdown_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
     """Return a status that gets a service's task replaced, and leaves an interrupted job to its restart policy."""
+    if tracked.should_stop:
+        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if tracked.task is not None and tracked.task.job_iteration is not None:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, "interrupted by a shutdown of its node")
     return build_task_status(tracked, TaskState.SHUTDOWN, "node was shut down", now)

@@ -7,10 +7,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from common.model import Task, TaskState, TaskStatus
+from common.model import Task, TaskState, TaskStatus, Version
 from common.model.service import CONTINUE, ConfigReference, SecretReference
 from common.model.task import RESTARTING_MESSAGE
 from common.protocol.wire import Assignments
+from common.reasons import Reason
 from tests.harness.tasks import make_assignments, network, observed_container, task
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -84,6 +85,23 @@ def test_task_stopped_by_its_node_is_reported_as_shutdown() -> None:
             ),
         )
         assert (harness.states["t1"][-1], harness.errors["t1"]) == (S.SHUTDOWN, "managers are unreachable")
+
+
+@pytest.mark.parametrize(
+    ("assigned", "state"),
+    [
+        (task(), S.SHUTDOWN),
+        (task(desired=S.SHUTDOWN), S.SHUTDOWN),
+        (msgspec.structs.replace(task(desired=S.COMPLETE), job_iteration=Version(index=1)), S.FAILED),
+    ],
+    ids=["service", "replaced meanwhile", "job"],
+)
+def test_status_after_a_boot_records_the_shutdown_as_its_reason(assigned: Task, state: TaskState) -> None:
+    container = observed_container(phase=ContainerPhase.EXITED, stopped_by_shutdown=True)
+    reconciler = TaskReconciler({"t1": container})
+    reconciler.assign(make_assignments(assigned), NOW)
+    status = reconciler.take_status_changes()["t1"]
+    assert (status.state, status.reason) == (state, Reason.NODE_SHUT_DOWN)
 
 
 def test_desired_ready_prepares_the_container_without_starting_it() -> None:
