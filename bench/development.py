@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -25,7 +25,7 @@ from tests.harness.wait import until
 ROUNDS = 5
 POLL_INTERVAL = 0.02  # seconds
 _PORTS = range(8000, 8005)
-_SERVER = {"command": ["httpd", "-f", "-h", "/www"], "init": True}
+_SERVER = {"command": ["sh", "-c", "trap exit TERM; httpd -f -h /www & wait"]}
 _edits = count()
 
 
@@ -33,10 +33,14 @@ class Tool(NamedTuple):
     daemon: BenchDaemon
     run: Callable[..., float]  # takes a Compose command
 
-    def wait_for_page(self, port: int, page: str) -> None:
+    def wait_for_page(self, port: int, page: str, command: Future[float]) -> None:
+        def is_served() -> bool:
+            if command.done():
+                command.result()  # raises its error
+            return fetch_index_page("127.0.0.1", port) == page
+
         netns = Path(f"/proc/{self.daemon.main_pid}/ns/net")
-        fetch = partial(fetch_index_page, "127.0.0.1", port)
-        run_in_netns(netns, lambda: until(lambda: fetch() == page, f"port {port} serves {page}", every=POLL_INTERVAL))
+        run_in_netns(netns, lambda: until(is_served, f"port {port} serves {page}", every=POLL_INTERVAL))
 
 
 def main() -> Iterator[BenchResult]:
@@ -87,7 +91,7 @@ def _time_up(tool: Tool, pages: dict[int, str], *flags: str) -> float:
         started_at = time.perf_counter()
         command = pool.submit(tool.run, "up", "-d", *flags)
         for port, page in pages.items():
-            tool.wait_for_page(port, page)
+            tool.wait_for_page(port, page, command)
         elapsed = time.perf_counter() - started_at
         command.result()
     return elapsed * 1000
