@@ -99,7 +99,7 @@ def test_common_commands_avoid_heavy_libraries(line: str, tmp_path: Path) -> Non
     command = [sys.executable, "-c", program, "-H", f"unix://{tmp_path}/missing.sock", *line.split()]
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
     assert "cli.api.client" in loaded
-    assert {"asyncio", "msgspec", "yaml", "aiohttp"}.intersection(loaded) == set()
+    assert {"asyncio", "msgspec", "yaml", "aiohttp", "common.responses"}.intersection(loaded) == set()
 
 
 @pytest.mark.parametrize(("days", "hours"), [("30d", "720h"), ("1d12h", "36h"), ("0.5d", "12h")])
