@@ -90,7 +90,7 @@ def test_development_node_holds_only_the_ports_that_projects_declare(tmp_path: P
         assert "copy" in remaining
 
 
-def test_dev_is_refused_while_the_cluster_has_another_node() -> None:
+def test_dev_is_refused_while_the_cluster_has_another_node(tmp_path: Path) -> None:
     with daemon() as manager, daemon(beside=manager) as worker:
         manager.docker("swarm", "init", "--advertise-addr", manager.address)
         token = manager.call_api("/swarm")["JoinTokens"]["Worker"]
@@ -98,6 +98,13 @@ def test_dev_is_refused_while_the_cluster_has_another_node() -> None:
         until(lambda: read_stored_identity(manager.root).is_only_node is False, "the manager records the second node")
         for member in (manager, worker):
             assert "shares a cluster with other nodes" in check_dev_setting(member)
+
+        backup = str(tmp_path / "backup")
+        assert manager.shoal("cluster", "backup", "--unencrypted", backup).returncode == 0
+        with daemon("--dev") as laptop:
+            refused = laptop.shoal("cluster", "restore", "--advertise-addr", laptop.address, backup)
+            assert "the backup has other nodes" in refused.stderr
+            assert not read_stored_identity(laptop.root).cluster_id
 
         manager.docker("node", "rm", "--force", worker.call_api("/info")["Swarm"]["NodeID"])
         until(lambda: read_stored_identity(manager.root).is_only_node, "the manager records that it is alone")
