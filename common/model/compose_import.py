@@ -102,6 +102,8 @@ class FoundComposeProject(Spec, frozen=True, kw_only=True):
     - `is_unreachable`: the node did not respond, so it may not even have an engine.
     - `directory`, `env_files`: as Compose's labels name them.
     - `host_references`: the project's names and paths that each unit, cron entry or web server file mentions.
+    - `outside_mounts`: by name, the paths of other containers that equal, contain or lie below one of the project's.
+    - `has_fence`: an earlier import still keeps the project from starting; None if that was not checked.
     - `differences`: those of the containers' settings, added by the daemon that receives the deploy.
     """
 
@@ -116,6 +118,8 @@ class FoundComposeProject(Spec, frozen=True, kw_only=True):
     directory: str = ""
     env_files: list[str] = []
     host_references: dict[str, list[str]] = {}
+    outside_mounts: dict[str, list[str]] = {}
+    has_fence: bool | None = None
     differences: list[ImportDifference] = []
 
     @property

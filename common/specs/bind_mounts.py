@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from common.model import TaskSpec
 from common.model.shared import Mount
@@ -46,6 +46,10 @@ def reported_host_paths(template: TaskSpec) -> list[str]:
 def is_within(path: str, directories: Iterable[str]) -> bool:
     """Return whether `path` is one of the directories or lies below one."""
     return any(f"{path}/".startswith(f"{directory.rstrip('/')}/") for directory in directories)
+
+
+def paths_overlap(path: str, others: Collection[str]) -> bool:
+    return path in others or any(is_within(path, (other,)) or is_within(other, (path,)) for other in others)
 
 
 def parent_directories(path: str) -> list[str]:

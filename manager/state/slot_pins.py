@@ -8,7 +8,7 @@ nothing. Named volumes have their own record (manager/state/volumes.py).
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -29,7 +29,13 @@ from common.model import (
 from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume, slot_pin_name
 from common.one_off import ONE_OFF_LABEL
-from common.specs.bind_mounts import is_within, mounted_host_paths, reported_host_paths, writable_host_paths
+from common.specs.bind_mounts import (
+    is_within,
+    mounted_host_paths,
+    paths_overlap,
+    reported_host_paths,
+    writable_host_paths,
+)
 from common.specs.official_images import pinned_official_image
 from manager.state.lookup import node_name
 from manager.state.slot_volumes import find_slot_placements
@@ -75,10 +81,6 @@ def mounted_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
 
 def read_only_local_paths(view: StoreView, template: TaskSpec) -> list[str]:
     return without_shared_paths(view, reported_host_paths(template))
-
-
-def paths_overlap(path: str, others: Collection[str]) -> bool:
-    return path in others or any(is_within(path, (other,)) or is_within(other, (path,)) for other in others)
 
 
 def pin_id(name: str) -> str:

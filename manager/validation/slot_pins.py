@@ -10,6 +10,7 @@ from common.errors import Conflict
 from common.model import Node, Service, ServiceSpec, SlotPin, Stack, Task, TaskSpec, VolumePlacement
 from common.model.service import Placement
 from common.one_off import ONE_OFF_LABEL
+from common.specs.bind_mounts import paths_overlap
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.colocation import SERVICE_LINKS, find_group
 from manager.state.lookup import node_name
@@ -18,7 +19,6 @@ from manager.state.slot_pins import (
     describe_pinned_data,
     find_path_pins,
     is_pinnable,
-    paths_overlap,
     repin_command,
     written_local_paths,
 )

@@ -228,8 +228,9 @@ def test_project_on_a_worker_keeps_its_node_and_image():
         assert "dockerd is not running" in refusal(site, "up", "--import")
         site.start_dockerd()
 
+        assert "opens on every node" in refusal(site, "up", "--import")
         with site.visitors():
-            laptop.shoal("up", "--import", "--wait")
+            laptop.shoal("up", "--import", "--yes", "--wait")
         assert not service_containers(manager, "blog_web")
         assert "BUILD=original" in laptop.shoal("exec", "db", "env")
         assert "@sha256:" in json.dumps(call_host_api(manager, "/services/blog_db"))

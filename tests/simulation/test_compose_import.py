@@ -145,7 +145,10 @@ class ImportWorld:
 
         ports = [{"target": 5432, "published": 5432, "mode": port_mode}]
         db = {"ports": ports, "deploy": {**DEPLOY, "restart_policy": {"condition": "none"}}}
-        self.cluster.commit(*plan_import(self.view(), prepare(db=db), VAULT).changes)
+        prepared = prepare(db=db)
+        unaccepted = plan_import(self.view(), prepared, VAULT, is_dry_run=True).plan.compose_import.unaccepted
+        prepared.deployment.accepted_differences.extend(unaccepted)
+        self.cluster.commit(*plan_import(self.view(), prepared, VAULT).changes)
 
     @property
     def record(self):

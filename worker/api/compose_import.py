@@ -53,11 +53,19 @@ def routes(manager: LocalManagerClient, pool: NodeTunnelPool) -> list[web.RouteD
         manager.require_local_manager()
         target = f"{LOCAL_ENV_FILES_PATH}?{request.rel_url.raw_query_string}"
         found = []
-        for _, result in await pool.get_json_from_nodes(await _list_nodes(manager), target, NODE_TIMEOUT):
+        failures = []
+        for node, result in await pool.get_json_from_nodes(await _list_nodes(manager), target, NODE_TIMEOUT):
             if isinstance(result, Conflict):
                 raise result
-            if not isinstance(result, ShoalError):  # the deploy reports the other failures
+            if isinstance(result, Unavailable):
+                failures.append(f"\n  node {node.host}: {result.message}")
+            elif not isinstance(result, ShoalError):  # the deploy reports the other failures
                 found += result
+        if failures and not found:
+            raise Conflict(
+                f"cannot read the env files of project {request.query['name']}, because no node that could be checked "
+                f"has its containers:{''.join(failures)}"
+            )
         return http.json_response(found)
 
     return [web.post(ADVANCE_IMPORT_PATH, advance), web.get(ENV_FILES_PATH, env_files, allow_head=False)]
@@ -82,6 +90,8 @@ def node_routes(
         projects = await find_projects(settings, containers.list(), check_stack_name(request.query.get("name", "")))
         names = request.query.getall("file", ())
         found = [await asyncio.to_thread(read_env_files, project, names) for project in projects if project.directory]
+        if not found and (failed := next((each for each in projects if each.is_incomplete), None)):
+            raise Unavailable(failed.obstacles[0])
         return http.json_response(found)
 
     return [

@@ -27,7 +27,7 @@ from common.model.compose_import import (
 )
 from common.protocol.compose_import_api import digest_value
 from common.settings import DaemonSettings
-from common.specs.bind_mounts import can_hold_data, is_within, normalize_host_path
+from common.specs.bind_mounts import can_hold_data, is_within, normalize_host_path, paths_overlap
 from common.text.image_reference import parse_reference
 from worker.compose_import.configuration import digest_variables, list_container_settings, list_image_settings
 from worker.compose_import.engine import (
@@ -138,7 +138,7 @@ async def _survey(engine: ComposeEngine, name: str) -> FoundComposeProject:
     volumes = [volume for volume in map(_describe_volume, labeled) if volume.volume and not volume.is_anonymous]
 
     if not documents:
-        return FoundComposeProject(engine=engine.name, volumes=volumes)
+        return FoundComposeProject(engine=engine.name, volumes=volumes, has_fence=await _has_fence(engine, name))
 
     everything = await engine.get("/containers/json", all="1")
     ids = {document["Id"] for document in documents}
@@ -165,8 +165,17 @@ async def _survey(engine: ComposeEngine, name: str) -> FoundComposeProject:
         networks=[_describe_network(engine, name, network, others) for network in networks],
         directory=directory,
         env_files=[*filter(None, labels.get(_ENV_FILES_LABEL, "").split(","))],
+        outside_mounts=await _find_outside_mounts(engine, containers, others),
+        has_fence=await _has_fence(engine, name),
         host_references=await asyncio.to_thread(find_host_references, _list_search_terms(name, directory, containers)),
     )
+
+
+async def _has_fence(engine: ComposeEngine, name: str) -> bool:
+    filters = json.dumps({"label": [f"{FENCE_LABEL}={name}"]})
+    if await engine.get("/networks", filters=filters):
+        return True
+    return bool(await engine.get("/containers/json", all="1", filters=filters))
 
 
 async def _remaps_user_ids(engine: ComposeEngine) -> bool:
@@ -311,26 +320,37 @@ def _describe_bad_state(document: Document) -> str:
 
 
 def _find_outside_users(documents: list[Document], others: list[Document]) -> Iterator[str]:
-    """Name the running containers of other projects that would be left with outdated data."""
+    """Name the running containers of other projects that use one of the project's volumes."""
     volumes = {mount.get("Name") for document in documents for mount in document["Mounts"]} - {None, ""}
-    written = [path for document in documents for path in _written_project_paths(document)]
 
     for other in others:
         mounts = other.get("Mounts") or ()
         shared = [f"volume {mount['Name']}" for mount in mounts if mount.get("Name") in volumes]
-        shared += [mount["Source"] for mount in mounts if is_within(mount.get("Source", ""), written)]
         if shared and other["State"] in ("running", "paused", "restarting"):
             yield f"container {_listed_name(other)} of another project also uses {shared[0]}: stop it first"
 
 
+async def _find_outside_mounts(
+    engine: ComposeEngine, containers: list[ComposeContainer], others: list[Document]
+) -> dict[str, list[str]]:
+    """Include stopped containers, because a timer may start one, for example to take a backup."""
+    own = {mount.source for container in containers for mount in container.volumes if can_hold_data(mount.source)}
+    if not own or not others:
+        return {}
+    listed = (await engine.get("/volumes"))["Volumes"] or ()
+    volume_paths = {volume["Name"]: _describe_volume(volume).source for volume in listed}
+
+    shared = {}
+    for other in others:
+        sources = (volume_paths.get(each.get("Name"), each.get("Source", "")) for each in other.get("Mounts") or ())
+        paths = filter(can_hold_data, map(normalize_host_path, sources))
+        if overlapping := sorted({path for path in paths if paths_overlap(path, own)}):
+            shared[_listed_name(other)] = overlapping
+    return shared
+
+
 def _listed_name(entry: Document) -> str:
     return str((entry["Names"] or [entry["Id"]])[0]).removeprefix("/")
-
-
-def _written_project_paths(document: Document) -> list[str]:
-    directory = document["Config"]["Labels"].get(_DIRECTORY_LABEL, "/")
-    sources = (mount["Source"] for mount in document["Mounts"] if mount["Type"] == "bind" and mount["RW"])
-    return [source for source in sources if can_hold_data(source) and is_within(source, [directory])]
 
 
 def _network_names(document: Document) -> set[str]:

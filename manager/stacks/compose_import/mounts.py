@@ -27,11 +27,15 @@ def container_spec_of(spec: ServiceSpec) -> ContainerSpec:
 
 
 class MountMatcher:
-    """Computes its results on construction. `obstacles` explains what the stack would not get, and `lost` names such data."""
+    """Computes its results on construction. `obstacles` explains what the stack would not get, and `lost` names such data.
+
+    `copied_paths` are the paths on the node, outside the engine's volumes, that the stack replaces with its own copy.
+    """
 
     def __init__(self, prepared: PreparedDeployment, project: FoundComposeProject) -> None:
         self.volumes: dict[str, ImportedVolume] = {}
         self.read_only_paths: dict[str, str] = {}
+        self.copied_paths: set[str] = set()
         self.used_in_place: set[str] = set()
         self.obstacles: list[str] = []
         self.lost: set[str] = set()
@@ -50,6 +54,11 @@ class MountMatcher:
         self._match_unmounted_volumes()
         for volume in self.volumes.values():
             self._drop_nested_sources(volume)
+
+    @property
+    def replaced_paths(self) -> set[str]:
+        """The paths on the node that the stack no longer reads or writes, including those of volumes."""
+        return self.copied_paths.union(*(volume.sources.values() for volume in self.volumes.values()))
 
     def _match_container(self, key: str, slot: int, mounts: list[ComposeMount]) -> None:
         spec = container_spec_of(self._prepared.services[key])
@@ -99,6 +108,7 @@ class MountMatcher:
             self.used_in_place.add(f"volume {old.volume}")
         elif new.type == "image" and is_files_image(new.source) and old.read_only:
             self.read_only_paths[old.source] = new.source
+            self.copied_paths.add(old.source)
         elif _is_local_volume(new) and not old.is_remote:
             self._add_named_volume(old, new)
         else:
@@ -138,6 +148,8 @@ class MountMatcher:
 
     def _add_source(self, volume: ImportedVolume, subpath: str, old: ComposeMount) -> None:
         volume = self.volumes.setdefault(volume.name, volume)
+        if not old.volume:
+            self.copied_paths.add(old.source)
         if volume.sources.setdefault(subpath, old.source) != old.source:
             self._reject_merge(volume, volume.sources[subpath], old.source)
         if self._volume_of_source.setdefault(old.source, volume.name) != volume.name:
@@ -156,6 +168,7 @@ class MountMatcher:
             del volume.sources[subpath]
 
     def _check_secret_or_config(self, key: str, old: ComposeMount) -> None:
+        self.copied_paths.add(old.source)
         if old.digest not in self._content_digests:
             self.obstacles.append(
                 f"service {key} would get other content at {old.target}: copy {old.source} from the node into the project"

@@ -82,6 +82,11 @@ def describe_possible_projects(view: StoreView, prepared: PreparedDeployment) ->
         node = view.get(Node, project.node_id)
         if node and project.is_unreachable and IMPORT_FENCES not in node.description.features:
             yield f"cannot check node {node_name(node)}, which runs an earlier release, for a Docker Compose project"
+        if node and _has_returned_to_compose(view, prepared.name, project):
+            yield (
+                f"WARNING: project {prepared.name} has returned to {_locate(view, project)} since its import, so the "
+                "stack's volumes may be outdated. To import it again, remove them with `shoal down -v` first"
+            )
     if len(prepared.services) == 1 and not prepared.deployment.project.get("volumes"):
         return  # unrelated projects often have one service of the same name, and this one declares no data
     for name, services in prepared.deployment.other_projects.items():
@@ -103,6 +108,15 @@ def _list_possible_projects(view: StoreView, prepared: PreparedDeployment) -> It
 def _was_imported(view: StoreView, name: str) -> bool:
     earlier = find_import(view, name)
     return earlier is not None and earlier.state == IMPORTED
+
+
+def _has_returned_to_compose(view: StoreView, name: str, project: FoundComposeProject) -> bool:
+    """Return whether the user has removed the fence of the project's import, and Docker still has data."""
+    earlier = find_import(view, name)
+    if earlier is None or earlier.state != IMPORTED or earlier.node_id != project.node_id:
+        return False
+    was_fenced = bool(earlier.fenced_networks or earlier.placeholders)
+    return was_fenced and project.has_fence is False and bool(project.containers or project.volumes)
 
 
 def _find_missing_data(view: StoreView, prepared: PreparedDeployment, project: FoundComposeProject) -> list[str]:
@@ -136,7 +150,7 @@ def plan_import(
         *mounts.obstacles,
         *find_network_obstacles(view, prepared, specs, project),
     ]
-    differences = find_differences(prepared, specs, project, mounts)
+    differences = find_differences(view, prepared, specs, project, mounts)
     accepted = {*prepared.deployment.accepted_differences}
     unaccepted = [each.text for each in differences if each.needs_acceptance and each.text not in accepted]
     if unaccepted and not (obstacles or is_dry_run):
@@ -189,6 +203,8 @@ def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundCompo
             f"\n  cannot check {_locate(view, each)}: {summarize_names(each.obstacles)}"
             for each in deployment.compose_projects
         )
+        if failures and not deployment.other_projects:
+            raise Conflict(f"cannot find a Compose project named {name}: try again when all nodes respond{failures}")
         raise Conflict(
             f"no reachable node has a Compose project named {name} (Docker has: "
             f"{', '.join(deployment.other_projects) or 'none'}): set the top-level `name` in the compose file{failures}"

@@ -11,6 +11,7 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Conflict, Forbidden, ShoalError
 from common.model import Cluster, Deployment, Node, PinnedImage, Service, Volume
 from common.model.compose_import import (
+    IMPORTED,
     SHOAL_ENGINE,
     STARTING,
     ComposeContainer,
@@ -25,9 +26,9 @@ from manager.stacks.compose_import.transitions import abandon_import, advance_im
 from manager.stacks.planner import plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
-from manager.state.compose_imports import active_imports
+from manager.state.compose_imports import active_imports, store_import
 from manager.state.vault import Vault
-from manager.store.base import PutObject
+from manager.store.base import DeleteObject, PutObject
 from manager.validation.operations import check_operations_undisturbed
 from tests.simulation.cluster import Simulation
 
@@ -37,6 +38,10 @@ PGDATA = ComposeMount(target="/data", source="/docker/pgdata", volume="blog_pgda
 ANONYMOUS = ComposeMount(target="/cache", source="/docker/abc", volume="abc", is_anonymous=True)
 NETWORK = ComposeNetwork(name="blog_default", subnets=["172.18.0.0/16"], definition='{"Name": "blog_default"}')
 DEPLOY = {"labels": {COMPOSE_MODE_LABEL: "true"}}
+OPENED_PORT = (
+    "service web: port 80/tcp opens on every node, and this server's firewall rules do not protect the others. "
+    "To keep it on one node, publish it with `mode: host`"
+)
 
 
 def new_cluster(*volumes):
@@ -77,6 +82,7 @@ def prepare(found=None, *, db=None, pgdata=None, choice="import"):
         images={"db": PinnedImage(digest="sha256:" + "2" * 64)},
         import_choice=choice,
         compose_projects=[found or compose_project()],
+        accepted_differences=[OPENED_PORT],
     )
     return prepare_deployment("blog", deployment)
 
@@ -228,7 +234,7 @@ def test_only_the_accepted_differences_are_imported():
 
     def accept(project):
         prepared = prepare(project)
-        deployment = replace(prepared.deployment, accepted_differences=plan.compose_import.unaccepted)
+        deployment = replace(prepared.deployment, accepted_differences=[OPENED_PORT, *plan.compose_import.unaccepted])
         return plan_import(view, prepared._replace(deployment=deployment), VAULT)
 
     assert accept(found).changes
@@ -308,3 +314,50 @@ def test_project_with_the_same_services_is_suggested_unless_it_is_one_service_wi
     deployment = Deployment(project=project, import_choice=ASK_ABOUT_IMPORT, other_projects={"shop": services})
     notes = describe_possible_projects(new_cluster().view, prepare_deployment("blog", deployment))
     assert any("Docker's project shop" in note for note in notes) == is_advised
+
+
+def dry_run(prepared, cluster=None):
+    prepared = prepared._replace(deployment=replace(prepared.deployment, accepted_differences=[]))
+    return plan_import((cluster or new_cluster()).view, prepared, VAULT, is_dry_run=True).plan
+
+
+def test_port_needs_acceptance_only_if_it_opens_on_more_nodes():
+    local_ports = ["127.0.0.1:5432:5432", {"target": 81, "published": "81", "mode": "host"}]
+    assert dry_run(prepare(db={"ports": local_ports})).compose_import.unaccepted == [OPENED_PORT]
+
+    alone = new_cluster()
+    alone.commit(DeleteObject(alone.view.get(Node, "one")))
+    assert dry_run(prepare(), alone).compose_import.unaccepted == []
+
+
+@pytest.mark.parametrize(
+    ("other_path", "is_in_place", "is_split"),
+    [
+        ("/srv/media", False, True),
+        ("/srv", False, True),
+        ("/srv/media/new", False, True),
+        ("/srv/media2", False, False),
+        ("/srv/media", True, False),
+    ],
+)
+def test_copied_path_is_listed_and_needs_acceptance_if_it_is_shared(other_path, is_in_place, is_split):
+    found = compose_project(is_running=False, volumes=[ComposeMount(target="/data", source="/srv/media")])
+    found = replace(found, outside_mounts={"backup": [other_path]})
+    plan = dry_run(prepare(found, db={"volumes": ["/srv/media:/data" if is_in_place else "path.app:/data"]}))
+    assert any("container backup shares /srv/media" in text for text in plan.compose_import.unaccepted) == is_split
+    assert any("/srv/media becomes a copy" in note for note in plan.notes) != is_in_place
+
+
+def test_secret_file_is_listed_as_a_copy():
+    secret = ComposeMount(target="/run/secrets/key", source="/srv/key", read_only=True, digest=digest_value(b"laptop"))
+    plan = dry_run(prepare(compose_project(volumes=[PGDATA, secret]), db={"secrets": ["key"]}))
+    assert [note.split()[0] for note in plan.notes if "becomes a copy" in note] == ["/srv/key"]
+
+
+@pytest.mark.parametrize("has_fence", [True, False, None])
+def test_first_deploy_warns_after_a_return_to_compose(has_fence):
+    cluster = new_cluster("blog_pgdata")
+    cluster.commit(store_import(cluster.view, replace(plan_record(prepare()), state=IMPORTED)))
+    taken_down = replace(compose_project(), containers=[], has_fence=has_fence)
+    notes = describe_possible_projects(cluster.view, prepare(taken_down, choice="ask"))
+    assert any("may be outdated" in note for note in notes) == (has_fence is False)
