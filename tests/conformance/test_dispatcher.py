@@ -285,7 +285,7 @@ async def test_node_receives_membership_updates(harness: DispatcherHarness) -> N
     manager = Node(id="boss", manager_status=ManagerStatus(addr="10.0.0.1:2377", reachability="reachable"))
     await harness.store.commit([PutObject(cluster), PutObject(manager)])
     async with harness.connect_worker() as peer:
-        update = wire.MembershipUpdate(role="worker", managers=["10.0.0.1:2377"], roots="pem")
+        update = wire.MembershipUpdate(role="worker", managers=["10.0.0.1:2377"], roots="pem", is_only_node=False)
         assert await peer.handshake() == update
         assert isinstance(await peer.receive(), wire.Complete)
         node = harness.store.view().get(Node, "n1")
