@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from common.responses.plans import Plan, Step
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
+FIRST_POLL_INTERVAL = 0.05  # seconds; it grows with each poll, because most tasks stop within a second
 CONTAINER_REMOVAL_TIMEOUT = 60.0  # seconds for the node to delete the containers after the last task has stopped
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
@@ -170,6 +171,7 @@ def _wait_for_tasks_to_stop(
     """Wait until the services with these display names, their tasks and their containers on this node are deleted."""
     names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
     deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
+    interval = FIRST_POLL_INTERVAL
     while services:
         filters = {"label": [f"{STACK_LABEL}={stack}"]}
         existing = client.get("/services", filters=filters, status=True)
@@ -189,7 +191,8 @@ def _wait_for_tasks_to_stop(
             else:
                 lines.set_status(f"service {service}", "removed", "green")
         services = [service for service in services if service in remaining]
-        client.clock.sleep(REMOVAL_POLL_INTERVAL if services else 0)
+        client.clock.sleep(interval if services else 0)
+        interval = min(interval * 1.25, REMOVAL_POLL_INTERVAL)
 
 
 def _find_services_with_containers(client: DaemonClient, filters: dict[str, list[str]]) -> set[str]:
