@@ -119,14 +119,17 @@ class TaskRestartLoop(TaskCreatingLoop):
             to_replace.remove(draining)
             yield from self._keep_serving(view, service, draining, needs_successor=not alive and not to_replace)
         yield from map(shut_down_task, to_replace)
-        is_vacated = to_replace and not alive and not draining
-        if is_vacated and _stays_stopped_after_boot(service, to_replace[-1]):
-            yield PutObject(replace(service, stopped=True))
-        elif is_vacated and (successor := self._create_successor(view, service, to_replace[-1])):
-            yield PutObject(successor)
+        if to_replace and not alive and not draining:
+            yield from self._refill_slot(view, service, to_replace[-1])
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
             yield from self._release_held_task(view, service, tasks, alive[0])
+
+    def _refill_slot(self, view: StoreView, service: Service, previous: Task) -> Iterator[Change]:
+        if _stays_stopped_after_boot(service, previous):
+            yield PutObject(replace(service, stopped=True))
+        elif successor := self._create_successor(view, service, previous):
+            yield PutObject(successor)
 
     def _keep_serving(
         self, view: StoreView, service: Service, task: Task, *, needs_successor: bool

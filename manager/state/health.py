@@ -110,14 +110,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     elif update and is_update_paused(service) and not awaits_approval(service):
         state, reason, cause = _assess_paused_update(update)
     else:
-        state, reason, cause = (
-            _assess_dependencies(view, service)
-            or _assess_disruption(view, service)
-            or _assess_node_wait(view, service)
-            or _assess_boot_wait(view, service)
-            or _assess_task_errors(view, service)
-            or _assess_progress(view, service, counts)
-        )
+        state, reason, cause = _assess_active_service(view, service, counts)
         if state in (HEALTHY, CONVERGING) and service.endpoint.ports:
             conflict, is_unreachable = check_port_reachability(view, service)
             if is_unreachable or state == HEALTHY:
@@ -140,6 +133,17 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     if state == _DEPENDENCY_FAILED:
         return replace(health, state=DEGRADED, dependency_failed=True)
     return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
+
+
+def _assess_active_service(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
+    return (
+        _assess_dependencies(view, service)
+        or _assess_disruption(view, service)
+        or _assess_node_wait(view, service)
+        or _assess_boot_wait(view, service)
+        or _assess_task_errors(view, service)
+        or _assess_progress(view, service, counts)
+    )
 
 
 def _assess_paused_update(update: UpdateStatus) -> Assessment:

@@ -21,7 +21,7 @@ from manager.state.specs import task_spec
 from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart
 from tests.simulation.cluster import Simulation
-from tests.simulation.test_shutdown import edit_node
+from tests.simulation.shutdowns import edit_node
 from tests.simulation.test_stacks import VAULT, live_task_ids
 
 PORT = {"ports": ["8000:80"]}

@@ -6,45 +6,20 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Cluster, EndpointSpec, Node, PortConfig, ServiceMode, ServiceSpec, TaskState, UpdateConfig
+from common.model import Cluster, EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskState, UpdateConfig
 from common.model.node import EngineDescription
 from common.model.service import Placement, Replicated, Reservation, ResourceRequirements, TaskRestartPolicy
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_placement import MOVE_BLOCKED
 from common.model.web import WebRoute
-from common.protocol.wire import ShutdownReport
-from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
-from tests.simulation.volumes import SimulatedVolume, volume_service_spec
+from tests.simulation.shutdowns import WEB, boot, deploy_volume, edit_node, report_shutdown
+from tests.simulation.volumes import volume_service_spec
 
 NODES = ("a", "b", "c")
-WEB = ServiceSpec(name="web", task_template=template(), web=[WebRoute(host="shop.example.com", port=80)])
 THREE_REPLICAS = ServiceMode(replicated=Replicated(replicas=3))
-
-
-def edit_node(sim: Simulation, id: str, part: str, **fields: object) -> None:
-    node = sim.view.get(Node, id)
-    sim.commit(PutObject(replace(node, **{part: replace(getattr(node, part), **fields)})))
-
-
-def report_shutdown(sim: Simulation, id: str, *, can_wait: bool = True, **fields: object) -> None:
-    report = ShutdownReport(can_wait=can_wait, **fields)
-    sim.commit(PutObject(with_shutdown_report(sim.view, sim.view.get(Node, id), report)))
-    sim.settle()
-
-
-def boot(sim: Simulation, id: str) -> None:
-    edit_node(sim, id, "status", state="ready", shutdown=None)
-
-
-def deploy_volume(sim: Simulation, spec: ServiceSpec) -> SimulatedVolume:
-    sim.create("db", spec)
-    volume = SimulatedVolume(sim)
-    volume.run_round()
-    volume.run_round()
-    return volume
 
 
 @pytest.fixture

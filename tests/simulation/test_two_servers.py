@@ -7,7 +7,7 @@ from common.model import Node, Task, TaskState, UpdateConfig
 from common.model.service import Dependency, TaskRestartPolicy
 from manager.scheduling.scheduler.evacuation import is_evacuating, list_pending_evacuations
 from tests.simulation.cluster import Simulation, template
-from tests.simulation.test_shutdown import WEB, boot, deploy_volume, edit_node, report_shutdown
+from tests.simulation.shutdowns import WEB, boot, deploy_volume, edit_node, report_shutdown
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 from tests.simulation.worker import Behavior
 
