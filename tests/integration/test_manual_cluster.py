@@ -101,6 +101,10 @@ def test_backup_guide_recovers_from_each_disaster(shared_directory: Path) -> Non
             reader.run("shoal exec web rm /srv/media/note.txt")
             reader.run_through("--in-place")
             assert reader.run(READ_NOTE) == "first version\n"
+
+            tasks = hosts.cluster.running("gallery_web")
+            reader.run_through("--to old")  # its sample has the restored file's content
+            assert hosts.cluster.running("gallery_web") == tasks
         reader.run("shoal volume move ./media worker1; shoal volume backup ./media")
         recovery = _follow_recovery_guide(hosts)
 

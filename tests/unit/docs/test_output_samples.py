@@ -12,7 +12,7 @@ from tests.harness.output_samples import matches_sample
 
 OUTPUT = """\
 ID             NAME   REPLICAS   NODE       CREATED                  MEMORY
-u1fx0p2kq9za   web    2/2        manager1   Less than a second ago   704KiB
+uafxbpckqdza   web    2/2        manager1   Less than a second ago   704KiB
 
 deployed at 2027-01-19 07:01:02 UTC
 done in 1.5s
@@ -24,6 +24,7 @@ done in 1.5s
     [
         "7kq2m0c4xw9d web 2/2 node3 4 minutes ago 1.2MiB",
         "ID NAME …\n…\ndone in 20s",
+        "ID NAME … REPLICAS NODE CREATED MEMORY …",
         "… 2/2 …\n…\ndeployed at 2026-03-02 05:00:36 UTC",
     ],
 )
