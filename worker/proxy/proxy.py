@@ -235,6 +235,8 @@ class WebProxy:
             opened_generation = None
             try:
                 version = await self.loader.check_version()
+                if desired.sites and is_localhost_only(desired.sites):
+                    await self._sockets.refresh_foreign_ports()
                 self._open_sockets(desired.sites)
                 is_health_current = not self.health.port or await self.health.publish_state()
                 opened_generation = self._sockets.generation

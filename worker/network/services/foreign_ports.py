@@ -44,6 +44,8 @@ class ForeignPorts:
         self._conflict_times: dict[int, float] = {}  # when each current conflict began
         self._unsaved: set[int] = set()  # their records could not be written
         self._scanned: set[Path] = set()  # a container's ports never change
+        self._docker_host: Path | None = None  # the root directory of the last scan
+        self._scan_lock = asyncio.Lock()
 
     def __contains__(self, port: int) -> bool:
         return port in self._optional and (port in self._unsaved or self._record_path(port).exists())
@@ -66,10 +68,17 @@ class ForeignPorts:
 
     async def scan_docker(self, host: Path = Path("/")) -> bool:
         """Record the ports of Docker's containers, and return whether it is installed. Its files are readable before it starts."""
-        roots = await asyncio.to_thread(find_docker_roots, host)
-        for port in await asyncio.to_thread(self._read_new_containers, roots):
-            self._add(port)
+        self._docker_host = host
+        async with self._scan_lock:
+            roots = await asyncio.to_thread(find_docker_roots, host)
+            for port in await asyncio.to_thread(self._read_new_containers, roots):
+                self._add(port)
         return bool(roots)
+
+    async def rescan_docker(self) -> None:
+        """Repeat the last scan, if this daemon scans at all."""
+        if self._docker_host is not None:
+            await self.scan_docker(self._docker_host)
 
     def _read_new_containers(self, roots: list[Path]) -> set[int]:
         files = {file for root in roots for file in root.glob("containers/*/hostconfig.json")}

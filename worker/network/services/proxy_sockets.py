@@ -75,6 +75,12 @@ class ProxySockets:
             if self._foreign is not None:
                 self._foreign.record_bind_result(port, is_in_use=port in self.conflicts)
 
+    async def refresh_foreign_ports(self) -> None:
+        """Call this before `open` for `localhost` routes, so that it takes no port of a container that Docker has just created."""
+        is_untried = any(not self.is_listening_on(port) and port not in self.conflicts for port in self.config.ports)
+        if self._foreign is not None and is_untried:
+            await self._foreign.rescan_docker()
+
     def open_health_port(self, port: int, published: Callable[[int], str]) -> str:
         """Listen on the port, or on none if it is 0. Return why that is not possible, or ""."""
         if port != self._health_port:

@@ -48,3 +48,19 @@ async def test_ports_of_docker_containers_are_released_and_outlast_the_container
     config.unlink()
     await foreign.scan_docker(tmp_path)
     assert released == [port for port in (80, 443, 5000) if port in foreign] == [5000]
+
+
+async def test_localhost_route_avoids_a_docker_container_that_is_newer_than_the_last_scan(tmp_path: Path) -> None:
+    config = ProxyListenConfig(http_port=free_port(), https_port=free_port())
+    foreign = ForeignPorts(tmp_path / "records", config.ports, lambda _: False, lambda _: None)
+    assert not await foreign.scan_docker(tmp_path)
+    stopped = tmp_path / "var/lib/docker/containers/a/hostconfig.json"
+    stopped.parent.mkdir(parents=True)
+    stopped.write_text(json.dumps({"PortBindings": {"80/tcp": [{"HostPort": str(config.http_port)}]}}))
+
+    sockets = ProxySockets(config, lambda: None, foreign=foreign)
+    await sockets.refresh_foreign_ports()
+    sockets.open(lambda _: "", loopback_only=True)
+    listening = [*filter(sockets.is_listening_on, config.ports)]
+    sockets.close()
+    assert listening == [config.https_port]
