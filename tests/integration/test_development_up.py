@@ -1,17 +1,27 @@
 """Tests the parts of a development node's `shoal up` that need real processes. tests/release/development compares it with Compose."""
 
+import signal
 import sys
 from pathlib import Path
+from select import select
 
 from tests.harness.daemon import daemon
 from tests.harness.laptop import DEVELOPMENT_FLAGS, Laptop, debug, edit_while_attached, set_up
 
 
-def test_interrupt_stops_the_project_and_frees_its_port_for_a_debugger(tmp_path: Path) -> None:
+def test_attached_up_stops_on_interrupt_frees_its_port_and_follows_broken_code(tmp_path: Path) -> None:
     with daemon(*DEVELOPMENT_FLAGS, start=False) as shoald:
         laptop = Laptop(shoald, tmp_path, sys.executable, "-m", "shoal", "compose")
         for workflow in (set_up, edit_while_attached, debug):
             workflow(laptop)
+
+        laptop.write("shop/app.sh", "echo Traceback; sleep 999")  # like a development server, it never listens
+        with laptop.terminal("shop", "up") as up:
+            assert up.stdout is not None
+            assert select([up.stdout], [], [], 60)[0], "up printed no logs"
+            assert "Traceback" in up.stdout.readline()
+            up.send_signal(signal.SIGINT)
+            assert "is still starting" not in up.communicate(timeout=60)[1]
 
     assert laptop.results == {
         "page on [::1]": "first",

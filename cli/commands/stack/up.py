@@ -22,6 +22,7 @@ from cli.flags.typed import read_options
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.addresses import print_service_addresses
+from cli.stack.attached import EARLY_LOGS_TIMEOUT, find_services_to_stop, shows_logs_early, stop_interrupted_services
 from cli.stack.build_flags import BuildFlags
 from cli.stack.compose_import import (
     add_import_steps,
@@ -32,7 +33,6 @@ from cli.stack.compose_import import (
 )
 from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.failure_report import format_failure_report
-from cli.stack.interrupt import find_services_to_stop, stop_interrupted_services
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
 from cli.stack.moved_tags import deploy_confirming_moved_tags
@@ -285,9 +285,11 @@ def _run_in_foreground(
 
 
 def _wait_and_follow_logs(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
-    monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=options.wait_timeout, strict=False)
+    is_early = shows_logs_early(client, deployed.plan)
+    timeout = EARLY_LOGS_TIMEOUT if is_early else options.wait_timeout
+    monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=timeout, strict=False)
     _print_addresses(deployed)
-    warn_once_started(client, deployed.project.name, monitor.service_names)
+    warn_once_started(client, deployed.project.name, () if is_early else monitor.service_names)
     StackLogs(client, deployed.project.name, deployed.started_at).follow(monitor)
 
 
