@@ -99,6 +99,7 @@ from worker.engine.containers import ContainerManager, find_user_namespace
 from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.socket_mounts import refresh_socket_mounts
 from worker.engine.resource_usage import UsageSampler
+from worker.engine.synced_mounts import SyncedMounts
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
 from worker.images.cluster_references import fetch_needed_image_ids
@@ -134,7 +135,6 @@ from worker.storage.recovery.saving import ClusterBackupWriter
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
 from worker.volumes.local import LocalVolumeStore
-from worker.volumes.synced_mounts import SyncedMounts
 
 log = structlog.get_logger()
 
@@ -351,6 +351,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("isolation monitor", isolation.run), name="isolation monitor")
             group.create_task(run_with_restarts("log archive", self._containers.log_archive.run), name="log archive")
             group.create_task(self._session.run(), name="session")
+            group.create_task(self._connection.follow_events(self._events), name="session activity")
             group.create_task(self._proxy.run(), name="proxy")
             group.create_task(run_with_restarts("reset connections", self._resetter.run), name="reset connections")
             group.create_task(run_with_restarts("probe backends", self._backend_filter.run), name="probe backends")

@@ -5,6 +5,18 @@ from __future__ import annotations
 import asyncio
 
 CLOCK_POLL_INTERVAL = 30.0  # seconds
+IDLE_POLL_INTERVAL = 2.0  # seconds between the checks that remain on an idle node
+_MIN_ALIGNED_DELAY = 0.001  # seconds; a timer can fire slightly early
+
+
+def aligned_delay(interval: float) -> float:
+    """Return the seconds until the next multiple of `interval`. Polls that use it share one wakeup, which costs more than they do."""
+    earliest = asyncio.get_running_loop().time() + _MIN_ALIGNED_DELAY
+    return interval - earliest % interval + _MIN_ALIGNED_DELAY
+
+
+async def sleep_aligned(interval: float) -> None:
+    await asyncio.sleep(aligned_delay(interval))
 
 
 async def wait_event(seconds: float | None, event: asyncio.Event) -> bool:

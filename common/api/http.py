@@ -20,6 +20,7 @@ import structlog
 from aiohttp import web
 
 from common.aio.bounded_reads import read_bounded
+from common.aio.timeouts import aligned_delay
 from common.api.parse import parse_json
 from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
 from common.limits import INT64, MAX_JSON_BODY, out_of_range_message
@@ -244,7 +245,7 @@ async def interrupt_on_disconnect(request: web.Request) -> AsyncIterator[None]:
         if _is_disconnected(request):
             _interrupt_stream(scope)
         else:
-            timer = loop.call_later(_DISCONNECT_POLL_INTERVAL, poll_connection)
+            timer = loop.call_later(aligned_delay(_DISCONNECT_POLL_INTERVAL), poll_connection)
 
     timer = loop.call_later(_DISCONNECT_POLL_INTERVAL, poll_connection)
     open_streams.add(scope)

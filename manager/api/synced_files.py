@@ -1,7 +1,7 @@
 """The endpoint with which a remote `shoal watch` records that it is about to change a task's files.
 
 The next deploy then replaces the service's tasks (manager/stacks/services.py), and nodes restore their mounts
-(worker/volumes/synced_mounts.py).
+(worker/engine/synced_mounts.py).
 """
 
 from __future__ import annotations

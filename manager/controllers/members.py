@@ -12,10 +12,12 @@ from collections.abc import Iterable, Mapping, Sequence
 import structlog
 from msgspec.structs import replace
 
+from common.aio.timeouts import IDLE_POLL_INTERVAL, aligned_delay
 from common.errors import Unsupported
 from common.model import Node
 from common.model.node import ManagerStatus
 from manager.controllers.runner import Controller
+from manager.dispatcher.sole_node import is_sole_node
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.raft.membership import ConsensusGroup, ConsensusMember
 from manager.store.retry import commit_with_retry, update_object
@@ -89,7 +91,7 @@ class ManagerMembershipController(Controller):
         for id in members_to_remove(self._store.view(), members):
             log.info("removing manager from consensus group", member=id)
             await self._group.remove(id)
-        return POLL_INTERVAL
+        return aligned_delay(IDLE_POLL_INTERVAL) if is_sole_node(self._store) else POLL_INTERVAL
 
 
 def _demote(node: Node) -> Node:

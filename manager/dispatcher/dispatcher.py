@@ -25,7 +25,8 @@ from manager.dispatcher.liveness import (
     CHECKS_PER_GRACE_PERIOD,
     NodeLiveness,
     current_heartbeat_timing,
-    heartbeat_grace_period,
+    effective_grace_period,
+    session_heartbeat_timing,
 )
 from manager.dispatcher.membership import (
     MembershipUpdateBuilder,
@@ -39,6 +40,7 @@ from manager.dispatcher.remote.managers import LeaderHeartbeatAck, LoadRequests,
 from manager.dispatcher.rpc import node_unreachable_error
 from manager.dispatcher.session import WorkerSession, WorkerSessionContext
 from manager.dispatcher.size_limits import check_node_description_size
+from manager.dispatcher.sole_node import sleep_between_checks
 from manager.dispatcher.status import TaskStatusWriter
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.dispatcher.usage.points import UsagePoint, resample_points
@@ -235,6 +237,8 @@ class Dispatcher:
                 if isinstance(change.object, Task):  # by far the most common case
                     continue
                 self._mark_membership(change)
+                if change.before is None and isinstance(change.after, Node):
+                    self._end_sole_node_timing()
                 if change.after is None and isinstance(change.before, Service):
                     self._context.debounce.expect_more_changes()
             self._context.drain.record_dispatched(event.revision)
@@ -253,11 +257,11 @@ class Dispatcher:
     async def _monitor_sessions(self) -> None:
         """Close the sessions whose heartbeats have stopped, or all sessions if this manager is not ready to serve them."""
         last_tick = grace_start = last_scan = self._clock()
-        last_grace = heartbeat_grace_period(self._store.view())
+        last_grace = effective_grace_period(self._store)
         while True:
-            await asyncio.sleep(SESSION_CHECK_INTERVAL)
+            await sleep_between_checks(self._store, SESSION_CHECK_INTERVAL)
             self._update_heartbeat_timing()
-            grace, now = heartbeat_grace_period(self._store.view()), self._clock()
+            grace, now = effective_grace_period(self._store), self._clock()
             if grace < last_grace:
                 grace_start = now  # workers do not know the shorter period yet
                 self._push_heartbeat_timing()
@@ -272,8 +276,14 @@ class Dispatcher:
                 for session in [session for session in self._sessions.values() if session.last_message_at < cutoff]:
                     session.close("heartbeat timeout")
 
+    def _end_sole_node_timing(self) -> None:
+        previous = self._heartbeat_timing
+        self._update_heartbeat_timing()
+        if self._heartbeat_timing.interval < previous.interval:
+            self._push_heartbeat_timing()
+
     def _update_heartbeat_timing(self) -> None:
-        self._heartbeat_timing = current_heartbeat_timing(self._store.view(), len(self._sessions))
+        self._heartbeat_timing = session_heartbeat_timing(self._store, len(self._sessions))
 
     def _push_heartbeat_timing(self) -> None:
         for session in self._sessions.values():

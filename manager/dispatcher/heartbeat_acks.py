@@ -7,7 +7,6 @@ before that heartbeat.
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -15,6 +14,7 @@ from contextlib import suppress
 from common.errors import NoSpace, Unavailable
 from common.model import VolumePlacement
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck
+from manager.dispatcher.sole_node import sleep_between_checks
 from manager.store.base import Store
 from manager.store.leadership import run_while_leader
 
@@ -77,7 +77,7 @@ class HeartbeatAcks:
         while True:
             if self._store.view().count(VolumePlacement):
                 await self._confirm_leadership()
-            await asyncio.sleep(CONFIRM_INTERVAL)
+            await sleep_between_checks(self._store, CONFIRM_INTERVAL)
 
     async def _confirm_leadership(self) -> None:
         started_at = self._clock()

@@ -16,6 +16,7 @@ from typing import NamedTuple
 import msgspec
 import structlog
 
+from common.aio.timeouts import IDLE_POLL_INTERVAL
 from common.errors import NoSpace, Unavailable
 from common.model import SECOND, Cluster, Node, NodeDescription, NodeStatus
 from common.protocol.wire import Hello, ShutdownReport
@@ -25,6 +26,7 @@ from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
+from manager.dispatcher.sole_node import is_sole_node, sleep_between_checks
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.leadership import run_while_leader
 from manager.store.retry import commit_batch
@@ -37,6 +39,7 @@ MIN_HEARTBEAT_INTERVAL = 0.3  # seconds; kept short because a dead host is detec
 CLUSTER_HEARTBEAT_RATE = 1000  # per second; larger clusters send less often, down to HEARTBEATS_PER_GRACE_PERIOD
 MANAGER_HEARTBEAT_RATE = 4000  # per second; takes precedence over HEARTBEATS_PER_GRACE_PERIOD
 CHECKS_PER_GRACE_PERIOD = 20  # scans of all nodes and all sessions
+SOLE_NODE_GRACE_PERIOD = CHECKS_PER_GRACE_PERIOD * IDLE_POLL_INTERVAL  # seconds
 BATCH_SIZE = 100  # nodes per commit
 FORWARD_TIMEOUT_RATIO = 0.4  # of the grace period; generous, because a busy leader is slow
 FORWARD_FAILURE_RATIO = 0.5  # of the grace period; then workers are sent to another manager
@@ -51,6 +54,12 @@ def heartbeat_grace_period(view: StoreView) -> float:
     return cluster.spec.dispatcher.heartbeat_period / SECOND if cluster else DEFAULT_GRACE_PERIOD
 
 
+def effective_grace_period(store: Store) -> float:
+    """Return the grace period that managers enforce. A sole node gets a longer one, in line with its rare heartbeats."""
+    grace = heartbeat_grace_period(store.view())
+    return max(grace, SOLE_NODE_GRACE_PERIOD) if is_sole_node(store) else grace
+
+
 class HeartbeatTiming(NamedTuple):
     """Holds a worker's heartbeat interval, and the response timeout after which it tries another manager, in seconds."""
 
@@ -60,6 +69,12 @@ class HeartbeatTiming(NamedTuple):
 
 def current_heartbeat_timing(view: StoreView, sessions: int) -> HeartbeatTiming:
     return compute_heartbeat_timing(heartbeat_grace_period(view), view.count(Node), sessions)
+
+
+def session_heartbeat_timing(store: Store, sessions: int) -> HeartbeatTiming:
+    if is_sole_node(store):
+        return HeartbeatTiming(IDLE_POLL_INTERVAL, 2.2 * IDLE_POLL_INTERVAL)
+    return current_heartbeat_timing(store.view(), sessions)
 
 
 def compute_heartbeat_timing(grace: float, nodes: int, sessions: int) -> HeartbeatTiming:
@@ -163,9 +178,8 @@ class NodeLiveness:
                 await self.forward_heartbeats()
             except Unavailable as error:
                 log.debug("failed to forward heartbeats", reason=error.message)
-            await asyncio.sleep(
-                min(heartbeat_grace_period(self._store.view()) / HEARTBEATS_PER_GRACE_PERIOD, MIN_HEARTBEAT_INTERVAL)
-            )
+            grace = heartbeat_grace_period(self._store.view())
+            await sleep_between_checks(self._store, min(grace / HEARTBEATS_PER_GRACE_PERIOD, MIN_HEARTBEAT_INTERVAL))
 
     async def forward_heartbeats(self) -> None:
         """Forward pending heartbeats to the leader. Raises Unavailable. If no leader is known, only a readiness failure is recorded."""
@@ -218,14 +232,15 @@ class NodeLiveness:
         self._last_check = self._clock()
         while True:
             await self._check_nodes()
-            await asyncio.sleep(heartbeat_grace_period(self._store.view()) / CHECKS_PER_GRACE_PERIOD)
+            grace = heartbeat_grace_period(self._store.view())
+            await sleep_between_checks(self._store, grace / CHECKS_PER_GRACE_PERIOD)
 
     def restart_grace_period(self) -> None:
         self._grace_start = self._clock()
 
     async def _check_nodes(self) -> None:
         view = self._store.view()
-        grace = heartbeat_grace_period(view)
+        grace = effective_grace_period(self._store)
         self.restart_grace_if_stalled(grace)
         changes = [*self.find_status_changes(view, grace).items()]
         try:

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from common.errors import NoSpace, Unavailable
+from manager.dispatcher.sole_node import sleep_between_checks
 from manager.store.base import Store
 
 PROBE_INTERVAL = 1.0  # seconds
@@ -42,7 +43,7 @@ class ManagerReadiness:
     async def run(self) -> None:
         while True:
             await self._probe()
-            await asyncio.sleep(PROBE_INTERVAL)
+            await sleep_between_checks(self._store, PROBE_INTERVAL)
 
     async def _probe(self) -> None:
         """Issue one store barrier and wait for it. It is not reissued, because a new request would go to the back of the queue.

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -15,6 +16,7 @@ from manager.store.raft.core import InstallSnapshot, Message, RaftCore, RaftCore
 from manager.store.raft.core.messages import Heartbeat
 from manager.store.raft.node import RaftNode, RaftOptions
 from manager.store.raft.storage import RaftStorage
+from tests.harness import virtual_time
 from tests.harness.logs import Recorder
 from tests.harness.wait import eventually
 
@@ -222,3 +224,26 @@ async def test_acknowledged_writes_survive_restart_of_all_members(group: Group) 
         group.start(id)
     await group.network.nodes["b"].barrier()
     assert len(group.machines["b"].data) == 50
+
+
+def test_sole_member_stops_ticking_but_still_commits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    storage = RaftStorage(tmp_path)
+    storage.lock_directory()
+    core = RaftCore("a", storage.load(RaftMemberConfig(voters=frozenset("a"))), Random(), OPTIONS.core)
+    tick = Mock(wraps=core.tick)
+    monkeypatch.setattr(core, "tick", tick)
+
+    async def scenario(_: object) -> None:
+        node = RaftNode(core, storage, Recorder(), Network(), OPTIONS)
+        running = asyncio.ensure_future(node.run())
+        await node.wait_for_leadership(True)
+        await asyncio.sleep(1000 * OPTIONS.tick)
+        assert tick.call_count < 100
+
+        await node.propose(b"entry")
+        await node.barrier()
+        node.stop()
+        await running
+
+    virtual_time.run(scenario)
+    storage.close()

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 from msgspec.structs import replace
 
+from common.aio.timeouts import sleep_aligned
 from common.protocol.wire import Assignments, ServiceEndpoint
 from worker.agent.assignment_processor import notify_consumers
 from worker.agent.base import AssignmentConsumer
@@ -37,11 +38,13 @@ class UnreachableBackendFilter:
         self._find_unreachable = find_unreachable
         self._assignments = Assignments()
         self._confirmed = False
+        self._assignments_changed = asyncio.Event()
         self._unreachable: set[TaskAddress] = set()
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         self._assignments = assignments
         self._confirmed = confirmed
+        self._assignments_changed.set()
         if self._unreachable:
             self._unreachable &= _balanced_tasks(assignments)  # a new task may get one of the other addresses
         self._publish()
@@ -50,7 +53,11 @@ class UnreachableBackendFilter:
         loop = asyncio.get_running_loop()
         handover_at = loop.time()
         while True:
-            await asyncio.sleep(POLL_INTERVAL)
+            while not any(len(endpoint.backends) > 1 for endpoint in self._assignments.endpoints.values()):
+                self._assignments_changed.clear()
+                await self._assignments_changed.wait()
+
+            await sleep_aligned(POLL_INTERVAL)
             if not self._has_manager():
                 await self._probe(_balanced_tasks(self._assignments))
                 handover_at = loop.time() + HANDOVER_DELAY

@@ -16,16 +16,19 @@ from typing import Any
 import aiohttp
 from msgspec.structs import replace
 
-from common.aio.timeouts import wait_event
+from common.aio.timeouts import aligned_delay, wait_event
 from common.errors import Unavailable
 from common.identity.client import ManagerClient
 from common.model import NodeDescription
 from common.protocol import wire
+from worker.host.events import EventBus
 
 SESSION_PATH = "/shoal/v1/session"
 CLOSE_TIMEOUT = aiohttp.ClientWSTimeout(ws_close=0.2)  # seconds
 LAST_MESSAGE_GRACE_PERIOD = 10.0  # seconds
 DESCRIBE_INTERVAL = 5.0  # seconds between checks for changes in the node description
+ACTIVE_PERIOD = 5.0  # seconds after a change in which the description is likely to change too
+ACTIVE_HEARTBEAT_INTERVAL = 0.3  # seconds
 POLLS_PER_SILENCE_TIMEOUT = 4
 SOLE_MANAGER_TIMEOUT_FACTOR = 5  # tolerate silence this many times longer if there is no other manager
 TCP_ACK_TIMEOUT = 0.2  # seconds, plus 8 round trips, that retransmitted data may stay unacknowledged
@@ -57,11 +60,27 @@ class ManagerConnection:
         self._socket = socket
         self._exit_stack = exit_stack
         self._silent_polls = 0  # polls since the last message from the manager
+        self._is_local = address.startswith("unix://")
+        self._active_until = 0.0
 
     @property
     def is_responsive(self) -> bool:
         """Return whether a message arrived within the silence timeout. A sole manager's session stays open even if none did."""
         return self._silent_polls <= POLLS_PER_SILENCE_TIMEOUT
+
+    def mark_active(self) -> None:
+        """Report changes of the description promptly for a while, even if the local manager asks for rare heartbeats."""
+        now = asyncio.get_running_loop().time()
+        if self._is_local and now >= self._active_until:
+            self._heartbeat_now.set()
+        self._active_until = now + ACTIVE_PERIOD
+
+    def _next_heartbeat_delay(self) -> float:
+        if not self._is_local or self._heartbeat_interval <= ACTIVE_HEARTBEAT_INTERVAL:
+            return self._heartbeat_interval
+        if asyncio.get_running_loop().time() < self._active_until:
+            return ACTIVE_HEARTBEAT_INTERVAL
+        return aligned_delay(self._heartbeat_interval)
 
     async def close(self) -> None:
         await self._exit_stack.aclose()
@@ -88,6 +107,7 @@ class ManagerConnection:
                     on_leader_ack(message.at)
                 self._update_timing(message)
             else:
+                self.mark_active()
                 yield message
 
     def _update_timing(self, beat: wire.Heartbeat) -> None:
@@ -118,7 +138,7 @@ class ManagerConnection:
         checked_at = loop.time()
         on_sent(self._sent_description)
         while True:
-            await wait_event(self._heartbeat_interval, self._heartbeat_now)
+            await wait_event(self._next_heartbeat_delay(), self._heartbeat_now)
             self._heartbeat_now.clear()
             await self.send(wire.Heartbeat(at=timestamp()))
             if urgent() == last_urgent and loop.time() - checked_at < min(
@@ -169,6 +189,13 @@ class CurrentConnection:
 
     def is_responsive(self) -> bool:
         return self.connection is not None and self.connection.is_responsive
+
+    async def follow_events(self, events: EventBus) -> None:
+        """Mark the connection as active when a volume or network changes, because the node description lists them."""
+        while True:
+            async for event in events.subscribe():
+                if self.connection and event.type in ("volume", "network"):
+                    self.connection.mark_active()
 
 
 async def connect_to_manager(

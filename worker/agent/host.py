@@ -43,6 +43,7 @@ from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import has_persistent_data
+from worker.engine.synced_mounts import SyncedMounts
 from worker.host.events import EventBus
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
@@ -53,7 +54,6 @@ from worker.runtime.layout import OciBundleLayout
 from worker.runtime.process import has_busy_thread
 from worker.storage.fencing.lease import VolumeLease
 from worker.volumes.local import LocalVolumeStore
-from worker.volumes.synced_mounts import SyncedMounts
 
 # events that change the observed state, besides health_status
 STATE_CHANGE_EVENTS = (

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from common.aio.timeouts import wait_event
 from common.model.task import NetworkUse
 from worker.agent.base import TaskContainerHost
 
@@ -75,16 +76,27 @@ class NetworkUseWatcher:
         while True:
             if not self._tasks:
                 await self._tasks_changed.wait()
+            rounds = await self._skip_idle_rounds() + 1
             await asyncio.sleep(CHECK_INTERVAL)
 
             if self._tasks_changed.is_set():
                 self._tasks_changed.clear()
                 self._tasks = {id: self._tasks.get(id) or _WatchedTask() for id in self._list_tasks()}
             for watched in self._tasks.values():
-                watched.age += 1
-                watched.rounds_until_scan -= 1
+                watched.age += rounds
+                watched.rounds_until_scan -= rounds
             for task_id in self._select_due_scans():
                 await self._scan_ports(task_id, self._tasks[task_id])
+
+    async def _skip_idle_rounds(self) -> int:
+        """Sleep through the rounds in which no scan is due, unless the tasks change. Return their number."""
+        idle = min((watched.rounds_until_scan - 1 for watched in self._tasks.values()), default=0)
+        if idle <= 0:
+            return 0
+        clock = asyncio.get_running_loop().time
+        started_at = clock()
+        await wait_event(idle * CHECK_INTERVAL, self._tasks_changed)
+        return min(idle, round((clock() - started_at) / CHECK_INTERVAL))
 
     def _select_due_scans(self) -> list[str]:
         due = [id for id, watched in self._tasks.items() if watched.rounds_until_scan <= 0]
@@ -101,6 +113,11 @@ class NetworkUseWatcher:
         socket_mounts = await self._host.list_socket_mounts(task_id)
         if not ports and not socket_mounts:
             return NetworkObservation()
+
+        if watched.age >= STARTUP_ROUNDS:
+            watched.rounds_until_scan = (
+                MAX_ROUNDS_BETWEEN_SCANS  # it has started and listens, so nothing waits for a scan
+            )
 
         is_busy = watched.age < STARTUP_ROUNDS and await self._host.is_busy(task_id)
         is_starting = is_busy and watched.was_busy  # one busy moment may be a query

@@ -28,6 +28,7 @@ from common.project_paths import (
 from common.specs.project_mounts import project_volume_mounts
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
+from worker.engine.synced_mounts import SyncedMounts
 from worker.images.layout import translate_disk_full
 from worker.images.store import LocalImageStore
 from worker.runtime.capabilities import resolve_capabilities
@@ -48,7 +49,6 @@ from worker.volumes.project_content import (
     prepare_mount_source,
 )
 from worker.volumes.project_tree import read_manifest
-from worker.volumes.synced_mounts import SyncedMounts
 
 log = structlog.get_logger()
 

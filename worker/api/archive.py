@@ -26,6 +26,7 @@ from worker.builder.changes import merge_commit_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
+from worker.engine.synced_mounts import SyncedMounts, is_persistent_mount, list_archive_changes
 from worker.host.events import EventBus
 from worker.host.userns import user_namespace_path
 from worker.images.job_types import ContainerRoot, GetArchiveJob, PutArchiveJob, RemovePathsJob, RootBind, StatPathJob
@@ -36,7 +37,6 @@ from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.users import resolve_user
 from worker.volumes.local import LocalVolumeStore
 from worker.volumes.sync_journal import ABSENT
-from worker.volumes.synced_mounts import SyncedMounts, is_persistent_mount, list_archive_changes
 
 
 def routes(

@@ -74,6 +74,9 @@ class ClusterApiListener:
                         yield msgspec.json.decode(line, type=ApiListenerConfig)
             else:
                 yield ApiListenerConfig()
+                if self._membership.is_standalone:
+                    await self._membership.wait_for_identity_switch()
+                    continue
             await asyncio.sleep(_RECONNECT_DELAY)
 
     async def _serve(self, runner: web.AppRunner) -> None:

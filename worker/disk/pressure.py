@@ -11,6 +11,7 @@ import structlog
 from msgspec.structs import replace
 
 from common.aio.supervise import describe_failure
+from common.aio.timeouts import sleep_aligned
 from common.disk_settings import MIN_FREE_INODES, DiskAmount
 from common.errors import ShoalError
 from common.model import NodeDescription
@@ -67,7 +68,7 @@ class DiskPressureMonitor:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._reclaim_under_pressure(), name="reclaim disk space")
             while True:
-                await asyncio.sleep(POLL_INTERVAL)
+                await sleep_aligned(POLL_INTERVAL)
                 self._pool.require_working()
                 self._check_disk()
 

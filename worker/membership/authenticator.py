@@ -14,6 +14,7 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 
+from common.aio.timeouts import sleep_aligned
 from common.auth import tickets
 from common.clock import is_due
 from common.errors import ShoalError, Unauthorized, Unavailable
@@ -194,7 +195,7 @@ class UserAuthenticator:
 
         async def poll_freshness() -> None:
             while True:
-                await asyncio.sleep(FRESHNESS_POLL_INTERVAL)
+                await sleep_aligned(FRESHNESS_POLL_INTERVAL)
                 with suppress(ShoalError):
                     if self._users:
                         await self._manager.call("GET", users_api.USERS_SYNC_PATH)
@@ -205,7 +206,7 @@ class UserAuthenticator:
 
         async def report_periodically() -> None:
             while True:
-                await asyncio.sleep(FRESHNESS_POLL_INTERVAL)
+                await sleep_aligned(FRESHNESS_POLL_INTERVAL)
                 await self._report_uses()
 
         tasks = [asyncio.create_task(work()) for work in (poll_freshness, report_periodically)]

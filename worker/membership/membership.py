@@ -19,7 +19,7 @@ import structlog
 from msgspec.structs import replace
 
 from common.aio.backoff import Backoff
-from common.aio.timeouts import wait_wall_clock
+from common.aio.timeouts import sleep_aligned, wait_wall_clock
 from common.errors import Forbidden, ShoalError, Unavailable
 from common.identity import NodeIdentity, NodeIdentityFile, requests
 from common.identity.manager_start import ManagerStartParams
@@ -293,7 +293,7 @@ class NodeMembership:
 
     async def watch_address(self) -> None:
         while True:
-            await asyncio.sleep(ADDRESS_POLL_INTERVAL)
+            await sleep_aligned(ADDRESS_POLL_INTERVAL)
             async with self.transition_lock:
                 await self._check_address()
 

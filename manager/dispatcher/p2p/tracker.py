@@ -23,6 +23,7 @@ from common.model import Cluster, Node
 from common.protocol import wire
 from manager.dispatcher.p2p.index import BlobLocationIndex, BlobSourceChoice
 from manager.dispatcher.remote.managers import RemoteManagers
+from manager.dispatcher.sole_node import sleep_between_checks
 from manager.store.base import Store
 
 REPORT_PATH, SOURCE_PATH, HOLDERS_PATH = "/shoal/v1/content/holds", "/shoal/v1/content/ask", "/shoal/v1/content/holders"
@@ -130,7 +131,7 @@ class BlobTracker:
     async def _watch_leader(self) -> None:
         while True:
             self._check_leadership()
-            await asyncio.sleep(LEADER_POLL_INTERVAL)
+            await sleep_between_checks(self._store, LEADER_POLL_INTERVAL)
 
     def _check_leadership(self) -> bool:
         """Return whether this manager is the leader. If the leader has changed, reset the index and request full reports."""

@@ -61,6 +61,9 @@ class RaftLogCompactor:
             )
             group.create_task(self._save(snapshot, now, wake))
 
+    def is_retry_pending(self, now: int) -> bool:
+        return now < self._not_before
+
     def _should_snapshot(self, applied: int, now: int) -> bool:
         log = self._core.state.log
         # The snapshot records the configuration as of the commit index, so all committed entries must be applied first.

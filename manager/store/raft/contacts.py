@@ -55,6 +55,9 @@ class MemberContactTracker:
         """Return whether this member has been the leader long enough for every live member to have made contact."""
         return self.now - self.leader_since > self._state.settings.election
 
+    def has_recent_contact(self) -> bool:
+        return any(map(self._is_responding, self._last_contact))
+
     def is_reachable(self, id: str) -> bool:
         return id == self._state.id or (self._is_responding(id) and not self._is_lagging(id))
 

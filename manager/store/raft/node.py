@@ -83,6 +83,7 @@ class RaftNode:
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="raft-disk")
         self._compactor = RaftLogCompactor(core, storage, machine, self._disk, options.snapshot_every, options.keep)
         self._wake = asyncio.Event()
+        self._resume_ticks = asyncio.Event()
         self._stopping = False
         self._failure: Exception | None = None
         self._applied = core.state.log.delivered
@@ -115,6 +116,7 @@ class RaftNode:
         deadline = self._contacts.now + self._options.timeout_ticks
         future = self._proposals.add(data, deadline, self._leader_term if leading else 0)
         self._wake.set()
+        self._resume_ticks.set()  # the proposal must expire even if the disk blocks the driver
         return await future
 
     async def barrier(self) -> None:
@@ -218,11 +220,16 @@ class RaftNode:
         self._update_leadership()
         await self._compactor.start_or_finish_snapshot(group, self._applied, self._contacts.now, self._wake)
         self._iteration_done.notify()
+        if not self._is_quiescent():
+            self._resume_ticks.set()
         if ready is None:
             await self._wake.wait()
 
     async def _tick(self) -> None:
         while True:
+            if self._is_quiescent():
+                self._resume_ticks.clear()
+                await self._resume_ticks.wait()
             await asyncio.sleep(self._options.tick)
             self._contacts.tick()
             self._core.tick()
@@ -231,6 +238,13 @@ class RaftNode:
             if self._contacts.now % self._options.core.election == 0:
                 self._barriers.retry()
             self._wake.set()
+
+    def _is_quiescent(self) -> bool:
+        """Return whether nothing depends on ticks, because this member leads a group of one and awaits no deadline."""
+        if len(self._core.state.config.members) != 1 or not self.is_leader():
+            return False
+        has_deadline = self._proposals.count or self._compactor.is_retry_pending(self._contacts.now)
+        return not has_deadline and self._contacts.is_warmed_up() and not self._contacts.has_recent_contact()
 
     def _submit_pending(self) -> None:
         state = self._core.state

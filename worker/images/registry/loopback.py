@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import os
 from collections.abc import Callable
@@ -10,6 +9,7 @@ from collections.abc import Callable
 import structlog
 from aiohttp import web
 
+from common.aio.timeouts import sleep_aligned
 from common.model import PortConfig
 from common.net.registry_address import ListenAddress
 from common.protocol.wire import Assignments
@@ -67,7 +67,7 @@ class LoopbackListener:
         try:
             while True:
                 await self.reconcile()
-                await asyncio.sleep(LISTEN_RETRY_DELAY)
+                await sleep_aligned(LISTEN_RETRY_DELAY)
         finally:
             self._sockets.yield_port(self._port)
 

@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import closing
 from functools import partial
 from typing import TypeVar
 
 import structlog
 
+from common.aio.timeouts import sleep_aligned
 from common.errors import ShoalError
 from common.protocol.doctor import NetworkDifference
 from worker.network.checks import (
@@ -28,9 +30,10 @@ from worker.network.checks import (
 from worker.network.doctor import tables
 from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NetnsThreadPool
+from worker.network.kernel.nft_monitor import RulesetMonitor
 
 SCAN_PERIOD = 300.0  # seconds for one pass over all checks
-FLUSH_POLL_INTERVAL = 1.0  # seconds
+FLUSH_POLL_INTERVAL = 1.0  # minimum seconds between checks
 STARTUP_DELAY = 5.0  # seconds to let the network converge after startup
 MIN_CHECK_INTERVAL = 0.25  # seconds
 RECHECK_DELAY = 0.3  # seconds before a difference is checked again
@@ -93,10 +96,16 @@ class NetworkDoctor:
 
     async def watch_for_flush(self, table: str) -> None:
         """Restore all of the host's tables when `table` disappears. Reloading a firewall often runs `nft flush ruleset`."""
-        while True:
-            await asyncio.sleep(FLUSH_POLL_INTERVAL)
-            if not await self._threads.run(partial(tables.has_inet_table, table)):
-                await self.repair_host_tables()
+        with closing(
+            await self._threads.run(partial(RulesetMonitor, asyncio.Event()), RulesetMonitor.close)
+        ) as monitor:
+            while True:
+                await sleep_aligned(FLUSH_POLL_INTERVAL)
+                monitor.arm()
+                if await self._threads.run(partial(tables.has_inet_table, table)):
+                    await monitor.wait(SCAN_PERIOD)
+                else:
+                    await self.repair_host_tables()
 
     async def repair_host_tables(self) -> None:
         on_host = (check for check in self._current_checks() if check.namespace is None)

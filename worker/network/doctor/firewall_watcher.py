@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -28,9 +28,10 @@ from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_net
 from worker.network.firewall.firewall import Firewall
 from worker.network.kernel.links import enable_ip_forwarding
 from worker.network.kernel.namespaces import NetnsThreadPool
+from worker.network.kernel.nft_monitor import RulesetMonitor
 from worker.network.model.catalog import NetworkCatalog
 
-POLL_INTERVAL = 1.0  # seconds
+POLL_INTERVAL = 1.0  # minimum seconds between checks
 _RETRY_INTERVAL = 10.0  # seconds; also the period with iptables-legacy, whose changes cannot be observed
 _BOOT_TIMEOUT = 10.0  # seconds
 _MAX_CPU_SHARE = 0.02  # slows polling down if the ruleset is large and keeps changing
@@ -67,11 +68,13 @@ class HostFirewallWatcher:
         self._synced: _SyncInputs | None = None
         self._next_sync = 0.0
         self._api_port = 0
+        self._changed = asyncio.Event()
 
     def set_api_port(self, port: int) -> None:
         """Allow the port of the cluster's TCP API, or none if it is 0."""
         self._api_port = port
         self._next_sync = 0.0
+        self._changed.set()
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         return replace(node, blocking_firewall_chain=self._blocking_chain)
@@ -84,8 +87,13 @@ class HostFirewallWatcher:
                     await asyncio.to_thread(sync.refresh, (), outbound_only=self._settings.dev)
 
     async def run(self) -> None:
+        with closing(await self._threads.run(partial(RulesetMonitor, self._changed), RulesetMonitor.close)) as monitor:
+            await self._watch(monitor)
+
+    async def _watch(self, monitor: RulesetMonitor) -> None:
         previous = None
         while True:
+            monitor.arm()
             ruleset, cpu_seconds = await self._threads.run(_read_ruleset_timed)
             is_due = time.monotonic() >= self._next_sync
             # The setup covers only the daemon with the default root.
@@ -95,6 +103,13 @@ class HostFirewallWatcher:
                 self._blocking_chain = self._find_blocking_chain(await self._threads.run(read_host_ruleset))
             previous = ruleset
             await asyncio.sleep(max(POLL_INTERVAL, cpu_seconds / _MAX_CPU_SHARE))
+            if not self._blocking_chain:
+                await monitor.wait(self._seconds_until_sync())
+
+    def _seconds_until_sync(self) -> float:
+        if self._settings.instance_suffix:
+            return SCAN_PERIOD
+        return max(0.0, self._next_sync - time.monotonic())
 
     def _find_blocking_chain(self, ruleset: HostRuleset) -> str:
         for chain in ruleset.blocking_chains:

@@ -57,6 +57,8 @@ class IsolationMonitor:
 
     async def run(self) -> None:
         while True:
+            if not (self._suspended or self._failed_probes):
+                await self._lease.has_leased_volumes.wait()
             await asyncio.gather(self.check_isolation(), asyncio.sleep(PROBE_INTERVAL))
 
     async def check_isolation(self) -> None:

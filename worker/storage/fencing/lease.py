@@ -74,6 +74,7 @@ class VolumeLease:
         self._watchdog_wake_time = 0.0  # latest time at which the watchdog wakes on its own
         self.placements: Mapping[str, VolumePlacement] = {}  # all assigned placements, by volume name
         self.leased_volumes: Mapping[str, VolumePlacement] = {}  # placements that could fail over from this node
+        self.has_leased_volumes = asyncio.Event()
         self._has_replicas = False  # whether this node is the primary of any replicated volume
         self.lease_clock = VolumeLeaseClock(
             max(
@@ -86,6 +87,10 @@ class VolumeLease:
         self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         self._has_replicas = any(p.replicas and p.primary == self._node_id() for p in self.placements.values())
+        if self.leased_volumes:
+            self.has_leased_volumes.set()
+        else:
+            self.has_leased_volumes.clear()
         if self.leased_volumes or before:
             self._deadlines_changed.set()
             self._lease_updated.set()  # a task that is waiting to start may have lost its volume

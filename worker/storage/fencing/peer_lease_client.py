@@ -38,6 +38,7 @@ class VolumePeerLeaseClient:
 
     async def run(self) -> None:
         while True:
+            await self._lease.has_leased_volumes.wait()
             await asyncio.sleep(POLL_INTERVAL)
             due = [placement for placement in self._lease.leased_volumes.values() if self._needs_renewal(placement)]
             if due:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure, run_with_restarts
-from common.aio.timeouts import wait_event
+from common.aio.timeouts import sleep_aligned, wait_event
 from common.api.metrics import MetricsPage
 from common.errors import Conflict, ShoalError, Unavailable
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
@@ -676,9 +676,12 @@ class VolumeReplicator:
     async def _poll_caches(self) -> None:
         """Stop tracking the volumes that are no longer replicated from this node, and remove shadows that only take up space."""
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_CACHE_POLL_INTERVAL):
-                    await wait_for_low_space(self._volumes.replicas_dir.parent)
+            if any(map(self._has_replicas, self._primaries)):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_CACHE_POLL_INTERVAL):
+                        await wait_for_low_space(self._volumes.replicas_dir.parent)
+            else:
+                await sleep_aligned(_CACHE_POLL_INTERVAL)
             for name in {*self._primaries, *self._volumes.epoch_records()}:
                 if not self._locks[name].locked():
                     async with self._locks[name]:

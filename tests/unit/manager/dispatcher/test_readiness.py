@@ -22,7 +22,7 @@ async def test_unresponsive_store_is_detected() -> None:
     async def barrier() -> None:
         await asyncio.get_running_loop().create_future()
 
-    store: Any = SimpleNamespace(barrier=barrier)
+    store: Any = SimpleNamespace(barrier=barrier, is_leader=lambda: False)
     monitor = ManagerReadiness(store, time.monotonic)
     watching = asyncio.ensure_future(monitor.run())
     await eventually(lambda: "lost contact with the quorum" in monitor.unready_reason)
@@ -47,7 +47,7 @@ async def test_busy_event_loop_does_not_fail_readiness() -> None:
             block()
             await asyncio.sleep(0)
 
-    store: Any = SimpleNamespace(barrier=barrier)
+    store: Any = SimpleNamespace(barrier=barrier, is_leader=lambda: False)
     monitor = ManagerReadiness(store, time.monotonic)
     watching, working = asyncio.ensure_future(monitor.run()), asyncio.ensure_future(keep_loop_busy())
     reasons = set()
