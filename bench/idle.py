@@ -18,6 +18,7 @@ from typing import Any
 from bench.client import ApiClient
 from bench.daemons import IMAGE, run_dockerd
 from bench.figure import BenchResult
+from common.compose.names import COMPOSE_MODE_LABEL
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.images import busybox_archive
 from tests.harness.machine import run
@@ -26,8 +27,9 @@ from tests.harness.wait import until
 
 RELEASE = "4744f510"  # version 0.4.0
 ROUTED_STACKS = 50
-SETTLING_SECONDS = 45  # longer than the monitor period of a deploy
-OBSERVED_SECONDS = 60
+SETTLING_SECONDS = 110  # nodes scan a task's ports often for its first 90 seconds
+OBSERVED_SECONDS = 120  # includes one of the later scans
+_COMPOSE = REPO / ".venv/docker/cli-plugins/docker-compose"
 _WEB_SERVICE = {"image": IMAGE, "pull_policy": "never", "command": ["httpd", "-f"], "stop_signal": "SIGKILL"}
 _PROJECT = {
     "name": "shop",
@@ -51,7 +53,7 @@ def measure_development_node() -> BenchResult:
             file.write_text(json.dumps(_PROJECT))
             run(sys.executable, "-m", "shoal", "-H", ours.url, "up", "-d", "-f", str(file))
             if theirs:
-                run("docker", "-H", theirs.url, "compose", "-f", str(file), "up", "-d")
+                run("env", f"DOCKER_HOST={theirs.url}", str(_COMPOSE), "-f", str(file), "up", "-d")
 
         if theirs is None:
             [own] = _observe(_main_pid(ours))
@@ -82,6 +84,7 @@ def run_source_tree(source: Path, *flags: str) -> Iterator[Daemon]:
 def deploy_routed_stacks(node: Daemon) -> None:
     for number in range(ROUTED_STACKS):
         service: dict[str, Any] = {**_WEB_SERVICE, "x-shoal": {"web": f"site{number}.localhost:80"}}
+        service["deploy"] = {"labels": {COMPOSE_MODE_LABEL: "true"}}  # as `shoal up` sends it
         body = {"Project": {"services": {"web": service}}}
         node.call_api(f"/shoal/v1/cluster/stacks/site{number}", "POST", body=body)
     until(lambda: len(node.call_api("/containers/json")) == ROUTED_STACKS, "all stacks run", timeout=600)

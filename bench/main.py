@@ -28,6 +28,7 @@ BENCHMARKS = (
     "stack",
     "memory",
     "footprint",
+    "idle",
     "api",
     "cli",
     "consensus",

@@ -34,6 +34,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"),
     "routine_operations": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs", "restic"),
+    "idle": (*_NODE_PROGRAMS, "haproxy", "git", "tar"),
     "footprint": (*_LAB_PROGRAMS, "pgbench", "haproxy", "restic", "mkfs.ext4"),
     "volume_pool": ("pgbench", "mkfs.ext4", "mkfs.xfs"),
     "cp": (*_NODE_PROGRAMS, "mkfs.ext4"),

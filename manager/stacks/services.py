@@ -106,8 +106,7 @@ def plan_service(
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
-    is_synced = existing.spec_version.index in existing.synced_versions
-    spec = _inherit_restart_markers(spec, existing, is_forced=is_retagged or is_synced or desired.recreate)
+    spec = _inherit_restart_markers(spec, existing, is_forced=is_retagged or desired.recreate)
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
@@ -123,8 +122,6 @@ def plan_service(
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
         step = _explain_retagged_image(step, _image_name(updated))
-    if is_synced:
-        step = _explain_synced_files(step)
     if desired.renew_volumes and step.restarts:
         labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
         updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
@@ -165,10 +162,14 @@ def _check_updatable(desired: DesiredService, existing: Service, stack: str) -> 
 
 
 def _inherit_restart_markers(spec: ServiceSpec, existing: Service, *, is_forced: bool) -> ServiceSpec:
-    """Carry over the markers of forced updates and renewed volumes. `is_forced` requests another update."""
-    forced = existing.spec.task_template.force_update + is_forced
+    """Carry over the markers of forced updates and renewed volumes. `is_forced` requests another update, as synced files do."""
+    forced = existing.spec.task_template.force_update + (is_forced or _has_synced_files(existing))
     renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     return replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
+
+
+def _has_synced_files(service: Service) -> bool:
+    return service.spec_version.index in service.synced_versions
 
 
 def _is_update_stuck(service: Service) -> bool:
@@ -206,7 +207,8 @@ def _describe_update(view: StoreView, desired: DesiredService, existing: Service
         *describe_registry_credentials(view, existing, updated),
     ]
     step = replace(_keep_step(desired), action="update", fields=fields, display_fields=shown)
-    return _with_restarts(view, step, existing, updated)
+    step = _with_restarts(view, step, existing, updated)
+    return _explain_synced_files(step) if _has_synced_files(existing) else step
 
 
 def plan_service_update(view: StoreView, old: Service, new: Service) -> DeployPlanStep:

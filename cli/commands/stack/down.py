@@ -24,7 +24,6 @@ from cli.stack.target import confirm_origin, confirm_remote_target
 from cli.stack.teardown import remove_stack, remove_with_dependents
 from cli.stack.variables import load_stack_project, with_stored_variables
 from common.compose.names import StackContext, is_external_resource
-from common.composefile.load import MergedComposeFiles
 from common.errors import ShoalError
 
 if TYPE_CHECKING:
@@ -80,9 +79,7 @@ def down(
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
-    if is_interactive() and not prompt:
-        subject = f"{', '.join(names)} of stack {name}" if names else f"stack {name}"
-        confirm_remote_target(session, f"removes {subject}", _preview(loader) if files else None, yes=yes)
+    _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
 
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
@@ -112,12 +109,22 @@ def down(
     remove_project_images(session.client, name, images)
 
 
-def _preview(loader: ProjectLoader) -> MergedComposeFiles | None:
-    """Return None for invalid files, which must not prevent a removal."""
-    try:
-        return loader.preview()
-    except (CliError, ShoalError):
-        return None
+def _confirm_removal(
+    session: CliSession,
+    loader: ProjectLoader,
+    stack: str,
+    names: tuple[str, ...],
+    *,
+    yes: bool,
+    asks_about_volumes: bool,
+) -> None:
+    if asks_about_volumes or not is_interactive():
+        return
+    compose = None
+    with suppress(CliError, ShoalError):  # missing or invalid files must not prevent a removal
+        compose = loader.preview()
+    subject = f"{', '.join(names)} of stack {stack}" if names else f"stack {stack}"
+    confirm_remote_target(session, f"removes {subject}", compose, yes=yes)
 
 
 def _list_declared_volumes(session: CliSession, options: ComposeProjectOptions, stack: str) -> list[str]:
