@@ -206,8 +206,7 @@ class NodeAssignments:
             case "tasks":
                 return self._desired_task(view, id)
             case "networks":
-                network = view.get(Network, id)
-                return network if network and self._needs_network(view, network) else None
+                return self._desired_network(view, id)
             case "secrets":
                 secret = view.get(Secret, id) if self._ref_counts[kind, id] else None
                 return self._subscriptions.unseal_secret(secret) if secret else None
@@ -234,10 +233,17 @@ class NodeAssignments:
             case "web":
                 return self._subscriptions.proxy_settings(view)
             case "host_paths":
-                return True if self._supports_host_paths and view.size(Service, "read_only_path", id) else None
+                return self._desired_host_path(view, id)
             case "holds":
                 return _blob_assignment(view.get(RegistryContent, id), self.node_id)
         return self._desired_endpoint(view, id)
+
+    def _desired_network(self, view: StoreView, id: str) -> Network | None:
+        network = view.get(Network, id)
+        return network if network and self._needs_network(view, network) else None
+
+    def _desired_host_path(self, view: StoreView, path: str) -> bool | None:
+        return True if self._supports_host_paths and view.size(Service, "read_only_path", path) else None
 
     def _desired_standby_tasks(self, view: StoreView, group: str) -> list[Task] | None:
         """Return the group's standby tasks. An empty list keeps a node with one of its volumes subscribed."""
