@@ -14,10 +14,16 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 
 # The directories of `make test`, and those with a target of their own. `make test-integration` runs all others.
 QUICK_SUITES := smoke lint simulation unit
+# The long simulations and exhaustive checks in the quick suites. `make test-simulations` runs them.
+LONG_TESTS := $(addprefix tests/simulation/,data_safety sequences variables test_autoscale.py test_bad_releases.py test_combined.py \
+    test_compose_import.py test_deploy_model.py test_fencing.py test_loops.py test_raft.py test_raft_injected_bugs.py \
+    test_raft_restored_disks.py test_stacks.py test_volume_data.py) \
+    $(addprefix tests/unit/,scaling manager/api/test_field_policy.py manager/api/test_stack_isolation.py \
+    worker/test_project_content_properties.py)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
-.PHONY: test test-all test-remainder test-integration test-dashboard test-wheel test-vm-smoke
+.PHONY: test test-all test-remainder test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 .PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
@@ -61,13 +67,16 @@ lint: setup
 unit: setup
 	@$(GUARDED_PYTEST) -n 2 $(PARALLEL) tests/unit
 
-# Run before each commit.
+# Run before each commit. Every worker collects all tests, so a third one would cost more than it saves.
 test: setup
-	@$(GUARDED_PYTEST) -n 3 $(PARALLEL) $(QUICK_SUITES:%=tests/%)
+	@$(GUARDED_PYTEST) -n 2 $(PARALLEL) $(LONG_TESTS:%=--ignore %) $(QUICK_SUITES:%=tests/%)
+
+test-simulations: setup
+	$(GUARDED_PYTEST) -n 2 $(PARALLEL) $(LONG_TESTS)
 
 # Everything that CI runs.
 test-all: test test-remainder
-test-remainder: docs test-integration test-dashboard test-wheel test-vm-smoke
+test-remainder: docs test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
 test-release: test-platforms test-aging test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms

@@ -23,11 +23,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, docs, test-integration, test-dashboard, test-wheel, test-vm-smoke]
+        target: [test, docs, test-simulations, test-integration, test-dashboard, test-wheel, test-vm-smoke]
         debian: [bookworm] # Python 3.11
         include:
           - target: test
             debian: trixie # Python 3.13
+          - target: test-simulations
+            debian: trixie
     # The tests need Debian, and Node.js for the dashboard. They create namespaces, cgroups and loop devices, run programs from
     # /dev/shm, and mount overlays whose upper directories cannot be on the container's own overlay.
     container:

@@ -18,6 +18,7 @@ jobs:
       fail-fast: false
       matrix:
         target:
+          - test-aging
           - test-alerts
           - test-ansible
           - test-apps
