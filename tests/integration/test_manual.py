@@ -108,6 +108,13 @@ def test_https_guide_serves_redirects_and_protects_routes(machine: ClusterLab) -
         assert WELCOME_PAGE in reader.run(f"curl https://{DOMAIN}/")
 
 
+def test_production_guide_opens_the_health_url(machine: ClusterLab) -> None:
+    with Reader(machine, "docs/guides/production.md") as reader:
+        reader.run_through("--health-port")
+        until(lambda: reader.run("curl http://localhost:8404/health || true").strip() == "ok", "the node is healthy")
+        reader.run("shoal web update --health-port 0")
+
+
 def test_users_guide_grants_and_revokes_access(server: ClusterLab) -> None:
     with GalleryReader(server, "docs/guides/users.md") as reader:
         reader.check_out()
