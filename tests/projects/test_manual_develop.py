@@ -21,10 +21,9 @@ def create_production_context(reader: Reader, server: Host) -> None:
 
 
 def test_develop_guide_goes_to_production_and_back() -> None:
-    with manual_lab(workers=1, form=False) as hosts:
+    with manual_lab(workers=1, form=False) as hosts, Reader(hosts, "docs/guides/develop.md") as reader:
         laptop, server = hosts.hosts
         make_development_node(laptop)
-        reader = Reader(hosts, "docs/guides/develop.md")
         assert "Development Node: true" in reader.run("shoal info")
         assert "Hello" in reader.run_through("curl localhost")
 
