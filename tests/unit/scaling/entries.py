@@ -45,6 +45,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "FoundComposeProject.networks": lambda n: {"Name": f"v{n}"},
     "FoundComposeProject.differences": lambda n: {"Text": f"v{n}"},
     "FoundComposeProject.host_references": lambda n: (f"/v{n}", ["x"]),
+    "FoundComposeProject.outside_mounts": lambda n: (f"other{n}", [f"/v{n}"]),
     "ComposeImport.fenced_networks": lambda n: {"Name": f"v{n}"},
     "ComposeImport.containers": lambda n: {"ID": f"v{n}"},
     "ComposeImport.volumes": lambda n: {"Name": f"v{n}"},
