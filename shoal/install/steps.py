@@ -34,15 +34,6 @@ _NEEDRESTART_RULE = """\
 # An unattended restart of shoald can reschedule tasks, and locks a manager that uses autolock.
 $nrconf{override_rc}{qr(^shoald\\.service$)} = 0;
 """
-# A unit cannot order itself after all instances of a template, and wg-quick.target is not ordered after them either.
-WIREGUARD_DROP_IN = Path("/etc/systemd/system/wg-quick@.service.d/shoal.conf")
-_WIREGUARD_ORDER = """\
-[Unit]
-# Stop the VPN only after shoald has handed its tasks and volumes over.
-Before=shoald.service
-# wg-quick retries DNS forever, and the resolver may be a container. This lets shoald start, while wg-quick keeps trying.
-JobRunningTimeoutSec=60
-"""
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
 APT_LOCK_RETRY_DELAY = 10.0  # seconds
 _APT_LOCK_ATTEMPTS = 60
@@ -90,7 +81,10 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
     if SYSTEMD_RUN_DIR.is_dir():
         yield from _kernel_limit_steps()
         yield from _needrestart_steps()
-        yield from _unit_file_steps()
+        text = render_systemd_unit(shoald_path())
+        if not UNIT_FILE.exists() or UNIT_FILE.read_text() != text:
+            yield SetupStep(f"write {UNIT_FILE}", lambda: _write(UNIT_FILE, text))
+            yield _command_step("systemctl", "daemon-reload")
         yield _command_step("systemctl", "enable", UNIT_FILE.name)
         yield _command_step("systemctl", "restart", UNIT_FILE.name)
 
@@ -107,8 +101,6 @@ def list_missing_requirements() -> list[requirements.HostRequirement]:
 
 
 def plan_uninstall() -> Iterator[SetupStep]:
-    if WIREGUARD_DROP_IN.exists():
-        yield SetupStep(f"remove {WIREGUARD_DROP_IN}", _remove_wireguard_drop_in)
     if UNIT_FILE.exists():
         yield _command_step("systemctl", "disable", "--now", UNIT_FILE.name)
         yield SetupStep(f"remove {UNIT_FILE}", UNIT_FILE.unlink)
@@ -150,22 +142,6 @@ def _create_requested_pool(pool: VolumePoolPlan) -> None:
         if has_unit:
             _spawn(("systemctl", "start", UNIT_FILE.name)).wait()
         raise
-
-
-def _unit_file_steps() -> Iterator[SetupStep]:
-    """Yield the steps that update systemd's files. The drop-in is written even without WireGuard, which may be installed later."""
-    files = {WIREGUARD_DROP_IN: _WIREGUARD_ORDER, UNIT_FILE: render_systemd_unit(shoald_path())}
-    outdated = {file: text for file, text in files.items() if not file.exists() or file.read_text() != text}
-    for file, text in outdated.items():
-        yield SetupStep(f"write {file}", partial(_write, file, text))
-    if outdated:
-        yield _command_step("systemctl", "daemon-reload")
-
-
-def _remove_wireguard_drop_in() -> None:
-    WIREGUARD_DROP_IN.unlink()
-    if not any(WIREGUARD_DROP_IN.parent.iterdir()):
-        WIREGUARD_DROP_IN.parent.rmdir()
 
 
 def _needrestart_steps() -> Iterator[SetupStep]:

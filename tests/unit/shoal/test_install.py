@@ -34,7 +34,6 @@ class FakeMachine:
         self.config_file = folder / "shoald.toml"
         monkeypatch.setattr("shoal.settings.DEFAULT_CONFIG_FILE", self.config_file)
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
-        monkeypatch.setattr(steps, "WIREGUARD_DROP_IN", folder / "wg-quick@.service.d/shoal.conf")
         monkeypatch.setattr(steps, "SYSCTL_FILE", folder / "etc/sysctl.d/10-shoal.conf")
         monkeypatch.setattr(steps, "NEEDRESTART_FILE", folder / "etc/needrestart/conf.d/shoal.conf")
         monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
@@ -99,15 +98,14 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     assert command.main(["--remove", "--yes"]) == 0
     assert machine.calls[-3:] == ["systemctl disable --now shoald.service", "systemctl daemon-reload", "groupdel shoal"]
     assert not machine.unit.exists()
-    assert not steps.WIREGUARD_DROP_IN.parent.exists()
 
 
-def test_setup_orders_every_wireguard_interface_before_an_installed_service(machine: FakeMachine) -> None:
+def test_setup_changes_no_unit_but_its_own(machine: FakeMachine) -> None:
     machine.add_commands("conmon", "crun", "git")
-    machine.unit.write_text(steps.render_systemd_unit(steps.shoald_path()))
-    assert command.main(["--yes"]) == 0
-    assert "Before=shoald.service" in steps.WIREGUARD_DROP_IN.read_text().splitlines()
-    assert "systemctl daemon-reload" in machine.calls
+    descriptions = [step.description for step in steps.plan_install()]
+    assert [text for text in descriptions if text.startswith("write") and ".service" in text] == [
+        f"write {machine.unit}"
+    ]
 
 
 @pytest.mark.parametrize(
