@@ -12,7 +12,9 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import Cluster, Node, Service, Task, TaskState
+from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskEvent
+from manager.loops.restart_backoff import is_task_start_held
 from manager.state.slots import is_on_lost_node, is_task_stopped, remove_task, should_task_run, task_lifecycle_changed
 from manager.state.specs import prune_past_task_templates, task_spec
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
@@ -120,8 +122,15 @@ def _excess_history(view: StoreView, tasks: list[Task]) -> list[Task]:
     never_ran = [task for task in dead if task.status.state.order < TaskState.ASSIGNED.order]
     limit = task_history_limit(view)
     exited = [task for task in dead if task not in never_ran]
+    if exited and _explains_boot_wait(exited[-1], tasks[-1]):
+        exited.pop()
     surplus = len(tasks) - len(never_ran) - limit if limit >= 0 else 0
     return [*never_ran, *exited[: max(surplus, 0)]]
+
+
+def _explains_boot_wait(previous: Task, newest: Task) -> bool:
+    """Return whether manager/state/boot_order.py still reads the previous task's reason, to hold the newest one."""
+    return previous.status.reason in BOOT_REASONS and is_task_start_held(newest)
 
 
 def _has_no_worker(view: StoreView, task: Task) -> bool:

@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, READY_TIMEOUT_LABEL
-from common.model import ServiceMode, ServiceSpec, Task, TaskState, TaskStatus
+from common.model import Cluster, ClusterSpec, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus
+from common.model.node import Orchestration
 from common.model.service import Dependency, Global, Placement, ReplicatedJob, TaskRestartPolicy
 from common.reasons import Reason
 from manager.api.task_messages import task_status_message
@@ -80,6 +81,16 @@ def test_task_waits_until_its_dependency_is_healthy(cause: str) -> None:
         site.health().reason == task_status_message(site.view, site.tasks("web")[-1]) == "waiting for db to be healthy"
     )
     site.require_start_after(START_TIME - 3)
+
+
+@pytest.mark.parametrize("limit", [0, 1])
+def test_task_waits_without_task_history(limit: int) -> None:
+    site = Site()
+    spec = ClusterSpec(orchestration=Orchestration(task_history_retention_limit=limit))
+    site.commit(PutObject(replace(site.view.get(Cluster, "cluster"), spec=spec)))
+    site.end_tasks(SHUT_DOWN, "db", "web")
+    site.require_start_after(START_TIME)
+    assert len(site.tasks("web")) == 1
 
 
 def test_dependency_that_only_has_to_start_need_not_be_healthy() -> None:
