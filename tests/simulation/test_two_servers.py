@@ -3,15 +3,19 @@
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, Task, TaskState, UpdateConfig
-from common.model.service import Dependency, TaskRestartPolicy
+from common.compose.names import STACK_LABEL
+from common.model import Network, NetworkSpec, Node, Task, TaskState, UpdateConfig
+from common.model.service import Dependency, NetworkAttachmentConfig, TaskRestartPolicy
 from manager.scheduling.scheduler.evacuation import is_evacuating, list_pending_evacuations
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.shutdowns import WEB, boot, deploy_volume, edit_node, report_shutdown
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 from tests.simulation.worker import Behavior
 
 START_TIME = 5  # seconds
+NO_RESTART = TaskRestartPolicy(condition="none")
+SHOP = {STACK_LABEL: "shop"}
 
 
 def create_cluster(first: str, *others: str) -> Simulation:
@@ -133,14 +137,58 @@ def test_manager_does_not_wait_for_a_replacement_that_crashes() -> None:
     assert not list_pending_evacuations(sim.view, "manager")
 
 
-@pytest.mark.parametrize(("condition", "node"), [("none", "manager"), ("any", "worker")])
-def test_task_without_a_restart_policy_stays_with_its_database(condition: str, node: str) -> None:
-    sim = create_cluster("manager", "worker")
-    deploy_volume(sim, volume_service_spec())
-    task_template = template(restart_policy=TaskRestartPolicy(condition=condition))
-    sim.create("web", replace(WEB, task_template=task_template, depends_on=[Dependency(service="db")]))
+def deploy_site_with_database(sim: Simulation, policy: TaskRestartPolicy, link: str) -> None:
+    """Deploy both services on the active node. `link` is what they have in common."""
+    db = volume_service_spec()
+    web = replace(WEB, task_template=template(restart_policy=policy))
+    if link == "depends_on":
+        web = replace(web, depends_on=[Dependency(service="db")])
+    elif link == "stack":
+        db = replace(db, labels={**db.labels, **SHOP})
+        web = replace(web, labels=SHOP)
+    elif link == "network":
+        sim.commit(PutObject(Network(id="shared", spec=NetworkSpec(name="shared", driver="overlay"))))
+        networks = [NetworkAttachmentConfig(target="shared")]
+        db = replace(db, task_template=replace(db.task_template, networks=networks))
+        web = replace(web, task_template=replace(web.task_template, networks=networks))
+
+    deploy_volume(sim, db)
+    sim.create("web", web)
     sim.advance(10)
     activate_nodes(sim)
+
+
+@pytest.mark.parametrize(
+    ("policy", "link", "node"),
+    [
+        (NO_RESTART, "depends_on", "manager"),
+        (NO_RESTART, "stack", "manager"),
+        (NO_RESTART, "network", "manager"),
+        (NO_RESTART, "nothing", "worker"),
+        (TaskRestartPolicy(condition="on-failure", max_attempts=3), "stack", "manager"),
+        (TaskRestartPolicy(condition="any"), "stack", "worker"),
+    ],
+)
+def test_task_that_may_not_be_restarted_stays_with_its_database(
+    policy: TaskRestartPolicy, link: str, node: str
+) -> None:
+    sim = create_cluster("manager", "worker")
+    deploy_site_with_database(sim, policy, link)
     report_shutdown(sim, "manager")
     sim.advance(10)
     assert [task.node_id for task in sim.running("web")] == [node]
+
+
+def test_handed_over_task_that_exits_without_a_manager_restarts_after_the_boot() -> None:
+    sim = create_cluster("manager", "worker")
+    deploy_site_with_database(sim, TaskRestartPolicy(condition="any"), "stack")
+    report_shutdown(sim, "manager")
+    sim.advance(10)
+    [moved] = sim.running("web")
+
+    sim.change_leader()
+    boot(sim, "manager")
+    sim.report(moved, TaskState.FAILED)
+    wait(sim, 2 * START_TIME)
+    [restarted] = sim.running("web")
+    assert restarted.id != moved.id

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from common.compose.names import STACK_LABEL
 from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
@@ -62,23 +63,34 @@ def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
         return False
     if service_mode_name(service) != "replicated" or service.spec.one_by_one or _needs_own_node(view, service, task):
         return False
-    if _resumes_with_dependency(view, service, task):
+    if _resumes_with_data(view, service, task):
         return False
     return any(_can_run_tasks(view, node, [(service, task)]) for node in view.all(Node))
 
 
-def _resumes_with_dependency(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether a task without a restart policy stays, because a dependency with data goes down with the managers.
+def _resumes_with_data(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a task that may not be restarted stays, because a service with data may go down with the managers.
 
     Elsewhere, it would be lost for good if it exited meanwhile. Here, it resumes after the boot.
     """
-    if restart_policy(service).condition != "none" or not _loses_quorum(view, task.node_id):
+    policy = restart_policy(service)
+    always_restarts = policy.condition != "none" and not policy.max_attempts
+    if always_restarts or not _loses_quorum(view, task.node_id):
         return False
-    for _, dependency in list_running_dependencies(view, service):
-        for other in filter(should_task_run, view.find(Task, "service", dependency.id)):
-            if other.node_id == task.node_id and _needs_own_node(view, dependency, other):
-                return True
+
+    for peer in _find_peer_services(view, service):
+        peer_tasks = filter(should_task_run, view.find(Task, "service", peer.id))
+        if any(_needs_own_node(view, peer, other) for other in peer_tasks):
+            return True
     return False
+
+
+def _find_peer_services(view: StoreView, service: Service) -> Iterator[Service]:
+    """Yield the services that this one may use, possibly more than once. Compose files often omit `depends_on`."""
+    yield from (target for _, target in list_running_dependencies(view, service))
+    yield from view.find(Service, "stack", service.spec.labels.get(STACK_LABEL, ""))
+    for network in (*service.spec.task_template.networks, *service.spec.networks):
+        yield from view.find(Service, "network", network.target)
 
 
 def _needs_own_node(view: StoreView, service: Service, task: Task) -> bool:
