@@ -99,6 +99,7 @@ def translate_ufw_rules(config: FirewallConfig, table: FilterTable, tables: Sequ
     """Return the rules that filter published ports in `table`, exactly as `iptables -S` prints them.
 
     ufw's default denial applies only to ports with an allow list. A list of IPv4 addresses also closes the port for IPv6.
+    With `outbound_only`, published ports are closed by default, so the administrator's allow rules have to accept connections.
     """
     if not config.enabled:
         return []
@@ -110,9 +111,11 @@ def translate_ufw_rules(config: FirewallConfig, table: FilterTable, tables: Sequ
     translated: list[str] = []
     for rule in rules:
         if rule.target in _DENY_TARGETS:
-            translated += _translate_rule(denials.pop(0))
+            translated += _translate_rule(denials.pop(0), rule.target)
+        elif config.outbound_only:
+            translated += _translate_rule(rule, "ACCEPT")
         elif any(_have_common_ports(rule, later) for later in denials):
-            translated += _translate_rule(rule)
+            translated += _translate_rule(rule, "RETURN")
     return list(dict.fromkeys(translated))
 
 
@@ -129,10 +132,9 @@ def _have_common_ports(first: IptablesRule, second: IptablesRule) -> bool:
     return not pairs or any(one.overlaps(other) for one, other in pairs)  # a rule without ports covers all
 
 
-def _translate_rule(rule: IptablesRule) -> Iterator[str]:
+def _translate_rule(rule: IptablesRule, target: str) -> Iterator[str]:
     options = rule.options
     matches = "".join(f"-{name} {options[name]} " for name in ("s", "i", "p") if name in options)
-    target = rule.target if rule.target in _DENY_TARGETS else "RETURN"
     if "reject-with" in options:
         target += f" --reject-with {options['reject-with']}"
 

@@ -106,3 +106,12 @@ def test_development_node_closes_its_ports_until_it_is_a_regular_node_again(
     assert "ufw delete allow 443/tcp" in commands
     assert "ufw allow" not in commands
     assert OPEN_443 in refresh()
+
+
+def test_ufw_rule_of_the_administrator_opens_a_published_port_of_a_development_node(rules: list[str]) -> None:
+    rules += ["-s 192.0.2.1/32 -j DROP", "-p tcp -m tcp --dport 8080 -j ACCEPT"]
+    commands = sync.preview_enable([], outbound_only=True).commands
+    assert [command for command in commands if command.startswith("iptables -w -I SHOAL-UFW")] == [
+        "iptables -w -I SHOAL-UFW 1 -s 192.0.2.1/32 -j DROP",
+        "iptables -w -I SHOAL-UFW 2 -p tcp -m conntrack --ctorigdstport 8080 -j ACCEPT",
+    ]
