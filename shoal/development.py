@@ -15,7 +15,7 @@ def check_can_be_development_node(settings: DaemonSettings) -> None:
     if identity.is_only_node is None and identity.role == "manager":
         raise Conflict(
             "cannot tell whether this node's cluster has other nodes, which a development node must not have: "
-            "start this version of shoald once without --dev, then try again"
+            "run `shoald setup --no-dev --yes` to start this version, wait until `shoal node ls` responds, and try again"
         )
     raise Conflict(
         "this node shares a cluster with other nodes, so it cannot be a development node: omit --dev, or first remove "
