@@ -219,9 +219,7 @@ class CollectGarbage(RegistryMessage, frozen=True, kw_only=True):
 
     grace: float
     untagged: bool = False
-    unused_builds: bool = (
-        False  # also the images that deploys pushed and nothing needs, without waiting for their retention
-    )
+    unused_builds: bool = False  # also deletes the images that deploys pushed and nothing needs
 
 
 class GarbageCollectionResult(RegistryMessage, frozen=True, kw_only=True):
