@@ -17,13 +17,15 @@ from manager.stacks.planner import plan_deploy
 from manager.stacks.rerun import start_service
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.translate import prepare_deployment
+from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
+from manager.state.vault import Vault
 from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart
 from tests.simulation.cluster import Simulation
 from tests.simulation.shutdowns import edit_node
-from tests.simulation.test_stacks import VAULT, live_task_ids
 
+VAULT = Vault(bytes(32))
 PORT = {"ports": ["8000:80"]}
 
 
@@ -74,6 +76,12 @@ class Laptop(Simulation):
         ended = [replace(task, status=replace(task.status, state=state).with_reason(reason)) for task in running]
         self.commit(*map(PutObject, ended))
         self.advance(30)
+
+
+def live_task_ids(laptop: Laptop) -> dict[str, set[str]]:
+    by_name = {each.spec.name: laptop.tasks(each.id) for each in laptop.view.all(Service)}
+    live = {name: {task.id for task in tasks if should_task_run(task)} for name, tasks in by_name.items()}
+    return {name: ids for name, ids in live.items() if ids}
 
 
 def service(
