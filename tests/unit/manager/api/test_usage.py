@@ -18,35 +18,41 @@ from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.dispatcher.usage.points import SAMPLE_INTERVAL, UsagePoint
 from manager.dispatcher.usage.recorder import UsageRecorder
+from manager.store.base import Store
 from tests.harness.manager import MANAGER_ID, manager
 from tests.unit.manager.api.api import Api
 
-INTERVAL_START = int(time.time()) // SAMPLE_INTERVAL * SAMPLE_INTERVAL
-
 
 class FakePeerManagers(NoRemoteManagers):
+    def __init__(self, store: Store, interval_start: int) -> None:
+        super().__init__(store)
+        self._interval_start = interval_start
+
     async def query_usage(
         self, since: int, step: int, services: frozenset[str] | None
     ) -> Mapping[str, list[UsagePoint] | None]:
         return {
-            "m2:2377": [UsagePoint(INTERVAL_START, SAMPLE_INTERVAL, {"web": (1.0, 5, 5)}, {"n2": (1.0, 1, 1)})],
+            "m2:2377": [UsagePoint(self._interval_start, SAMPLE_INTERVAL, {"web": (1.0, 5, 5)}, {"n2": (1.0, 1, 1)})],
             "m3:2377": None,
         }
 
 
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
+    interval_start = int(time.time()) // SAMPLE_INTERVAL * SAMPLE_INTERVAL
     async with manager() as server:
         stacks = {"web": "shop", "db": "bank"}
         specs = {id: ServiceSpec(name=f"{stack}_{id}", labels={STACK_LABEL: stack}) for id, stack in stacks.items()}
         await server.put(*(Service(id=id, spec=spec) for id, spec in specs.items()))
         usage = UsageRecorder()
         usage.add_report(
-            MANAGER_ID, Usage(at=INTERVAL_START, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)})
+            MANAGER_ID, Usage(at=interval_start, node=(2.0, 2, 2), services={"web": (0.5, 1, 1), "db": (0.1, 1, 1)})
         )
         context = replace(
             server.context,
-            dispatcher=Dispatcher(server.store, other_managers=FakePeerManagers(server.store), usage=usage),
+            dispatcher=Dispatcher(
+                server.store, other_managers=FakePeerManagers(server.store, interval_start), usage=usage
+            ),
         )
         async with TestClient(TestServer(create_local_app(UsageHistoryApi(context).routes(), server.store))) as client:
             yield Api(server.context, server.store, client)
@@ -76,5 +82,6 @@ async def test_a_user_of_a_stack_sees_its_services_only(api: Api) -> None:
 
 async def test_invalid_since_parameter_is_rejected(api: Api) -> None:
     assert (await api.expect_error("GET", PATH, since="soon"))[0] == 400
-    assert (await api.expect_error("GET", PATH, since=str(INTERVAL_START + 9 * SAMPLE_INTERVAL)))[0] == 400
+    tomorrow = int(time.time()) + 24 * 3600
+    assert (await api.expect_error("GET", PATH, since=str(tomorrow)))[0] == 400
     assert (await api.get(PATH, since="0"))["Since"] > 0
