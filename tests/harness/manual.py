@@ -64,7 +64,8 @@ def parse_blocks(page: str) -> list[Block]:
     for _, language, argument, indented in _CODE_BLOCK.findall((REPO / page).read_text()):
         text = textwrap.dedent(indented)
         if (language, argument) == ("text", "output"):
-            assert blocks and blocks[-1].language in ("sh", "bash"), f"{page}: no commands precede this output:\n{text}"
+            follows_commands = bool(blocks) and blocks[-1].language in ("sh", "bash")
+            assert follows_commands, f"{page}: no commands precede this output:\n{text}"
             blocks[-1] = replace(blocks[-1], samples=(*blocks[-1].samples, text))
         else:
             blocks.append(Block(language, argument, text))

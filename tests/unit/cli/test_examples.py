@@ -1,16 +1,13 @@
 """Tests that the examples in the help text are valid command lines."""
 
-import re
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-import click
 import pytest
 
 from cli import catalog
 from cli.catalog import CommandEntry, load_command
-from cli.main import shoal
+from tests.harness.example_checks import parse_command, shoal_commands
 
 
 def examples(table: dict[str, CommandEntry]) -> Iterator[str]:
@@ -19,25 +16,6 @@ def examples(table: dict[str, CommandEntry]) -> Iterator[str]:
             yield from examples(entry.target)
         elif entry.section:
             yield from load_command(entry).examples
-
-
-def shoal_commands(example: str) -> Iterator[list[str]]:
-    """Yield the arguments of each `shoal` command in a shell line. A command substitution counts as one word."""
-    inner = re.findall(r"[$<]\(([^)]*)\)", example)
-    outer = re.split(r"&&|;|\|\|?(?=[^']*(?:'[^']*'[^']*)*$)|[<>]", re.sub(r"[$<]\([^)]*\)", "word", example))
-    for part in (*inner, *outer):
-        if part.strip().startswith("shoal "):
-            yield shlex.split(part)[1:]
-
-
-def parse_command(args: list[str]) -> None:
-    """Parse a command line without running it. Raises click.UsageError."""
-    command = shoal
-    while isinstance(command, click.Group):
-        ctx = command.make_context("shoal", args)
-        name_index = len(args) - len(ctx.args) - 1
-        _, command, args = command.resolve_command(ctx, args[name_index:])
-    command.make_context("shoal", args)
 
 
 @pytest.mark.parametrize("example", sorted({*examples(catalog.ROOT)}))

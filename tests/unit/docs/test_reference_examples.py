@@ -11,10 +11,10 @@ from jsonschema import Draft7Validator
 
 from common.composefile.document import parse_yaml_documents
 from common.settings import DaemonSettings
+from docs.schema import render_schema
+from tests.harness.example_checks import is_accepted_by_shoal, parse_command, shoal_commands
 from tests.harness.manual import Block, parse_blocks
 from tests.harness.reference_pages import FEATURE_PAGES, REFERENCE_PAGES, read_opening
-from tests.unit.cli.test_examples import parse_command, shoal_commands
-from tests.unit.docs.test_schema import SCHEMA_FILE, is_accepted_by_shoal
 
 MAX_WORDS_BEFORE_EXAMPLE = 30
 FILES_OF_EXAMPLES = ("aws.env", "ca.pem", "eab.key")
@@ -56,7 +56,7 @@ def test_commands_parse(block: Block, tmp_path: Path, monkeypatch: pytest.Monkey
 def test_compose_example_is_valid(block: Block) -> None:
     for document in parse_yaml_documents(block.text, "compose.yaml"):
         project = document.content or {}
-        Draft7Validator(json.loads(SCHEMA_FILE.read_text())).validate(project)
+        Draft7Validator(json.loads(render_schema())).validate(project)
         is_run = block.text.startswith("# compose.yaml\n")  # by the integration test, which also loads its files
         if "services" in project and not is_run:
             assert is_accepted_by_shoal(project)

@@ -7,15 +7,11 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator
 
-from common.api.parse import convert_json_object
 from common.compose import schedule
-from common.compose.project import translate_project
 from common.composefile.document import parse_yaml_documents
-from common.errors import InvalidArgument
-from common.model import ServiceSpec
 from common.notation import autoscale, web
 from docs.schema import render_schema
-from manager.validation.service import check_service_spec
+from tests.harness.example_checks import is_accepted_by_shoal
 
 REPO = Path(__file__).parents[3]
 SCHEMA_FILE = REPO / "docs/reference/x-shoal.schema.json"
@@ -37,16 +33,6 @@ def project_with(place: str, settings: str) -> dict[str, Any]:
         "secrets": {"admins": {"external": True}},
         "configs": {"sorry": {"external": True}},
     }
-
-
-def is_accepted_by_shoal(project: dict[str, Any]) -> bool:
-    try:
-        translated = translate_project("shop", project)
-        for spec in translated.services.values():
-            check_service_spec(convert_json_object(spec, ServiceSpec))
-    except InvalidArgument:
-        return False
-    return not translated.errors
 
 
 def test_published_schema_is_valid_and_up_to_date() -> None:

@@ -8,10 +8,11 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Node, NodeDescription
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeStatus
+from manager.api.stacks import PATH as STACKS_PATH
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_references import SHOP, deploy
 
+SHOP = f"{STACKS_PATH}/shop"
 SHARED = "service db: 2 tasks write to volume shop_data concurrently"
 PLAIN_VOLUME: dict[str, Any] = {"data": {}}
 
@@ -19,6 +20,12 @@ PLAIN_VOLUME: dict[str, Any] = {"data": {}}
 def database(replicas: int) -> dict[str, Any]:
     settings = {"replicas": replicas, "labels": {COMPOSE_MODE_LABEL: "true"}}
     return {"db": {"image": "busybox", "volumes": ["data:/data"], "deploy": settings}}
+
+
+async def deploy(manager: Api, services: dict[str, Any], volumes: dict[str, Any], **fields: Any) -> list[str]:
+    plan = await manager.post(SHOP, {"Project": {"services": services, "volumes": volumes}, **fields})
+    notes: list[str] = plan["Notes"]
+    return notes
 
 
 async def preview(manager: Api, services: dict[str, Any], volumes: dict[str, Any]) -> list[str]:
@@ -33,7 +40,7 @@ async def test_shared_volume_is_reported_by_the_first_deploy_and_every_plan(mana
 
     assert await deploy(manager, database(2), volumes=PLAIN_VOLUME) == [note]
     assert await deploy(manager, database(2), volumes=PLAIN_VOLUME) == []
-    assert await deploy(manager, {**database(2), "web": {}}, volumes=PLAIN_VOLUME) == []
+    assert await deploy(manager, {**database(2), "web": {"image": "busybox"}}, volumes=PLAIN_VOLUME) == []
     assert await preview(manager, database(2), PLAIN_VOLUME) == [note]
 
 
@@ -45,7 +52,7 @@ async def test_shared_volume_is_reported_each_time_that_it_becomes_shared(manage
 
 
 async def test_partial_deploy_keeps_the_record_of_other_services(manager: Api) -> None:
-    services = {**database(2), "web": {"deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}}
+    services = {**database(2), "web": {"image": "busybox", "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}}
     assert len(await deploy(manager, services, volumes=PLAIN_VOLUME)) == 1
     assert await deploy(manager, services, volumes=PLAIN_VOLUME, Only=["web"]) == []
     assert await deploy(manager, services, volumes=PLAIN_VOLUME) == []
