@@ -103,7 +103,7 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
         elif placement.primary == node.id and has_replica(view, placement):
             text = f"volume {name} would fail over after {seconds}s, and lose the writes since its last sync"
             text += ", unless the node shuts down cleanly"
-            hint = f"move it without loss: `shoal node update --availability drain {unique_node_name(view, node)}`"
+            hint = _suggest_drain(view, node, "move it without loss:")
             yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
         elif loses_quorum and any(id == node.id or not is_node_ready(view, id) for id in placement_node_ids(placement)):
             text = (
@@ -173,7 +173,7 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
     elif is_job(service):
         hint = f"wait for the job to complete: `shoal service ps {name}`"
     elif any(pipeline.fits(load) for load in loads if is_schedulable(load)):
-        hint = f"move it with `shoal node update --availability drain {unique_node_name(view, node)}`"
+        hint = _suggest_drain(view, node, "move it with")
     else:
         text += f", and cannot be scheduled elsewhere: {pipeline.rejection_reason}" if loads else ""
         hint = off_peak
@@ -207,3 +207,9 @@ CHECKS: tuple[Check, ...] = (
     check_replicated_volumes,
     check_registry_blobs,
 )
+
+
+def _suggest_drain(view: StoreView, node: Node, introduction: str) -> str:
+    if node.spec.availability == "drain":
+        return "the node is draining: wait for the move, and check again"
+    return f"{introduction} `shoal node update --availability drain {unique_node_name(view, node)}`"

@@ -161,6 +161,19 @@ async def test_endpoint_returns_findings_or_404(manager: Api) -> None:
     assert (await manager.expect_error("GET", f"{STOP_IMPACT_PATH}/nobody"))[0] == 404
 
 
+@pytest.mark.parametrize(
+    ("availability", "hint"), [("active", "--availability drain a"), ("drain", "wait for the move")]
+)
+async def test_drain_is_suggested_only_until_it_has_started(availability: str, hint: str) -> None:
+    node = make_node("a")
+    node = replace(node, spec=replace(node.spec, availability=availability))
+    async with open_store(InMemoryConsensusLog()) as store:
+        await store.commit([PutObject(stored) for stored in (node, make_node("b"), make_service(), make_task("a"))])
+        state = ClusterCheckInput(store.view(), uses_raft=True)
+        [finding] = [finding for check in CHECKS for finding in check(state, node)]
+    assert hint in finding.next
+
+
 def test_warns_about_standalone_containers_that_would_not_restart() -> None:
     """Containers that restart automatically cause no warning."""
     sample = {"at": 1.0, "node": [1, 1], "tasks": {}, "disk": [1, 1]}
