@@ -2,6 +2,7 @@
 
 import time
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from examples.lab.host import Host
@@ -21,6 +22,10 @@ def _has_several_servers(history: History) -> bool:
 
 def _can_fail_over(history: History) -> bool:
     return history.is_database_replicated and history.server_count == MAX_SERVERS
+
+
+def _has_two_servers(history: History, *, managers: int) -> bool:
+    return history.is_database_replicated and history.server_count == 2 and history.manager_count == managers
 
 
 def _select_server(site: Site, choice: int) -> Host:
@@ -71,6 +76,7 @@ def _cut_power_of_primary(site: Site, visitor: Visitor) -> Host:
 
 def _set_members(site: Site, members: list[Host]) -> None:
     site.set_members(members)
+    site.history.manager_count = len(retry(site.managers))
     if len(members) in (1, MAX_SERVERS):
         site.history.is_growing = len(members) == 1
 
@@ -128,6 +134,42 @@ def replace_failed_manager(site: Site, visitor: Visitor, _: int) -> None:
     site.reinstall(failed)
     _add_server(site, failed)
     site.guide("tutorial").run_block("shoal volume ack")
+
+
+@procedure(when=partial(_has_two_servers, managers=1), weight=5)
+def lose_worker(site: Site, visitor: Visitor, _: int) -> None:
+    [manager] = site.managers()
+    [worker] = [host for host in site.members if host is not manager]
+    if site.primary() is worker:
+        _cut_power_of_primary(site, visitor)
+    else:
+        _wait_for_replicas(site)
+        worker.kill()
+    until(lambda: visitor.try_upload(manager), "the manager serves alone", timeout=FAILOVER_TIMEOUT, every=2)
+
+    site.servers.boot(worker)
+    _wait_until_ready(site)
+
+
+@procedure(when=partial(_has_two_servers, managers=2), weight=5)
+def take_over(site: Site, visitor: Visitor, choice: int) -> None:
+    lost = _select_server(site, choice)
+    [survivor] = [host for host in site.members if host is not lost]
+    synced_at = _wait_for_replicas(site)
+    was_primary = site.primary() is lost
+    lost.kill()
+    killed_at = time.time()
+
+    guide = site.guide("two-servers", {"203.0.113.1": lost.ip, "203.0.113.2": survivor.ip})
+    guide.run_block("shoal cluster take-over", {"take-over": "take-over --yes"})  # answers its question
+    until(lambda: visitor.try_upload(survivor), "the survivor serves alone", timeout=FAILOVER_TIMEOUT, every=2)
+    if was_primary:
+        visitor.allow_loss(synced_at - _SYNC_TOLERANCE, killed_at + _SYNC_TOLERANCE)
+
+    site.servers.boot(lost)
+    until(lost.answers, f"{lost.name} is back")
+    guide.run_block("swarm leave --force")
+    _set_members(site, [survivor, lost])
 
 
 @procedure(weight=4)

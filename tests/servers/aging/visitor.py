@@ -5,7 +5,7 @@ import re
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 
 from examples.lab.host import Host
@@ -33,8 +33,7 @@ class Visitor:
 
         def keep_uploading() -> None:
             for host in itertools.cycle(self._site.members):
-                with suppress(LabError):
-                    self.upload(host)
+                self.try_upload(host)
                 if stopping.wait(UPLOAD_INTERVAL * load_factor()):
                     return
 
@@ -58,6 +57,13 @@ class Visitor:
         self._required[title] = time.time()
         self.upload_count += 1
         return title
+
+    def try_upload(self, host: Host) -> bool:
+        try:
+            self.upload(host)
+        except LabError:
+            return False
+        return True
 
     def allow_loss(self, start: float, end: float) -> None:
         """Stop requiring the uploads that were acknowledged between these times."""
