@@ -66,7 +66,8 @@ class RevisionConvergence(Convergence):
 
         self._has_converged = False
         if progress.seconds_left is not None:
-            health = health._replace(reason=f"{health.reason} ({_format_time_left(progress.seconds_left)})")
+            time_left = _format_time_left(progress.seconds_left)
+            health = health._replace(reason=f"{health.reason} ({time_left})" if health.reason else time_left)
         if progress.is_waiting or health.failure_reason or health.dependency_failed:
             return health._replace(state="changing", started=False, dependency_failed=False)
         if health.is_healthy and self._update_state != "paused":  # a canary that awaits approval is paused
