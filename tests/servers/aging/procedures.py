@@ -165,10 +165,11 @@ def show_maintenance_page(site: Site, _: Visitor, __: int) -> None:
 
 
 @procedure("go_to_production", deploys=True)
-def protect_path(site: Site, _: Visitor, __: int) -> None:
+def protect_path(site: Site, visitor: Visitor, _: int) -> None:
     guide = site.guide("https")
     guide.edit_file("basic_auth_secret")
-    expect_text("<title>", guide.run_block("admins.htpasswd"))
+    output = guide.run_block("admins.htpasswd")
+    expect_text(_read_title(visitor), output)
 
 
 @procedure("go_to_production", once=True, weight=1)
@@ -315,7 +316,7 @@ def deploy_from_ci(site: Site, visitor: Visitor, choice: int) -> None:
 
 @procedure("go_to_production", once=True, deploys=True)
 def follow_repository(site: Site, _: Visitor, __: int) -> None:
-    site.commit()
+    site.push()
     guide = site.guide("git")
     guide.write_file("token.txt", "first-token")
     guide.run_block("--branch main")
@@ -331,7 +332,7 @@ def rotate_git_token(site: Site, _: Visitor, __: int) -> None:
 @procedure("follow_repository", deploys=True)
 def push_commit(site: Site, visitor: Visitor, _: int) -> None:
     title = _change_title(site)
-    site.commit()
+    site.push()
     site.guide("git").run_command("shoal stack sync")
     expect_text(title, visitor.read_page())
 

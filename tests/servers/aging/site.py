@@ -92,7 +92,11 @@ class Site:
 
     def commit(self) -> None:
         author = "-c user.name=me -c user.email=me@example.com"
-        self.run(f"git add {_PROJECT_FILES}; git {author} commit -q --allow-empty -m change; git update-server-info")
+        self.run(f"git add {_PROJECT_FILES}; git {author} commit -q --allow-empty -m change")
+
+    def push(self) -> None:
+        self.commit()
+        self.run("git update-server-info")  # publishes the branch to clients that fetch over HTTP
 
     # The internet
 
