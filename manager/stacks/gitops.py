@@ -84,8 +84,11 @@ def enable_gitops_sync(
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
     if not credentials and source.url == previous.url:
         sealed = stack.credentials
-    is_only_timing = source != previous and replace(source, every=previous.every, timeout=previous.timeout) == previous
-    commit = stack.commit if is_only_timing and not credentials else ""  # deploying it again would undo a rollback
+    with_previous_polling = replace(source, every=previous.every, timeout=previous.timeout, secret=previous.secret)
+    is_only_polling = source != previous and with_previous_polling == previous
+    commit = (
+        stack.commit if is_only_polling and not credentials else ""
+    )  # deploying it again would undo `up` or a rollback
     return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
 
 

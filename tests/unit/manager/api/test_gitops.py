@@ -309,6 +309,20 @@ async def test_secret_is_used_to_authenticate_to_the_repository(
     assert "secret token does not exist" in (await manager.get(PATH))["Trouble"]
 
 
+async def test_new_token_does_not_undo_a_manual_deploy(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await manager.post("/secrets/create", {"Name": "token", "Data": base64.b64encode(b"hush").decode()})
+    await enable_sync(manager)
+    await leader.poll()
+    await manager.call("POST", PATH, {"Project": {"services": {"web": {"image": "web:2"}}}})
+
+    await enable_sync(manager, Secret="token")
+    await leader.poll()
+    assert repository.requests[-1].key == b"hush"
+    assert leader.image == "web:2"
+
+
 async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
     manager: Api, leader: GitOpsHarness
 ) -> None:
