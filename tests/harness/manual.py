@@ -15,6 +15,7 @@ import subprocess
 import textwrap
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from copy import copy
 from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -91,6 +92,7 @@ def _merge_yaml(base: yaml.Node, addition: yaml.Node) -> yaml.Node:
         if key.value in entries:
             value = _merge_yaml(entries[key.value][1], value)
         entries[key.value] = (key, value)
+    entries = {name: (copy(key), value) for name, (key, value) in entries.items()}  # a shared key would become an alias
     return yaml.MappingNode(base.tag, list(entries.values()))
 
 

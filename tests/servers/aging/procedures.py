@@ -129,7 +129,7 @@ def run_scheduled_job(site: Site, _: Visitor, __: int) -> None:
 @procedure(weight=1)
 def look_around(site: Site, _: Visitor, __: int) -> None:
     guide = site.guide("daily")
-    guide.run_block("shoal compose ps")
+    guide.run_block("shoal compose ps", {"shoal status": "shoal status || true"})  # replicas may be missing
     guide.run_block("shoal logs --tail")
     site.guide("monitoring").run_block("shoal node stats")
 
@@ -245,6 +245,9 @@ def upgrade_postgres(site: Site, _: Visitor, __: int) -> None:
     guide.run_block("postgres:18")
     guide.run_block("ANALYZE")
     site.database_path = "postgres18"
+    site.push()
+    if site.history.has_done("follow_repository"):
+        site.guide("git").run_command("shoal stack sync")
 
     retry(lambda: require(site.database_volume().get("BackedUp"), "the new volume has no backup"))
     guide.run_block("shoal volume rm")

@@ -170,6 +170,8 @@ def take_over(site: Site, visitor: Visitor, choice: int) -> None:
     until(lost.answers, f"{lost.name} is back")
     guide.run_block("swarm leave --force")
     _set_members(site, [survivor, lost])
+    if any(volume.get("Losses") for volume in site.volumes()):
+        site.guide("tutorial").run_block("shoal volume ack")
 
 
 @procedure(weight=4)
