@@ -74,6 +74,11 @@ def _cut_power_of_primary(site: Site, visitor: Visitor) -> Host:
     return primary
 
 
+def _acknowledge_losses(site: Site) -> None:
+    if names := [volume["Name"] for volume in retry(site.volumes) if volume.get("Losses")]:
+        site.run(f"shoal volume ack {' '.join(names)}")
+
+
 def _set_members(site: Site, members: list[Host]) -> None:
     site.set_members(members)
     site.history.manager_count = len(retry(site.managers))
@@ -115,14 +120,13 @@ def move_database(site: Site, _: Visitor, choice: int) -> None:
 
 @procedure(when=_can_fail_over, weight=5)
 def lose_server(site: Site, visitor: Visitor, _: int) -> None:
-    tutorial = site.guide("tutorial")
-    tutorial.run_block("shoal volume ls --cluster")
+    site.guide("tutorial").run_block("shoal volume ls --cluster")
     primary = _cut_power_of_primary(site, visitor)
     visitor.read_page()
 
     site.servers.boot(primary)
     _wait_until_ready(site)
-    tutorial.run_block("shoal volume ack")
+    _acknowledge_losses(site)
 
 
 @procedure(when=_can_fail_over, weight=2)
@@ -133,7 +137,7 @@ def replace_failed_manager(site: Site, visitor: Visitor, _: int) -> None:
 
     site.reinstall(failed)
     _add_server(site, failed)
-    site.guide("tutorial").run_block("shoal volume ack")
+    _acknowledge_losses(site)
 
 
 @procedure(when=partial(_has_two_servers, managers=1), weight=5)
@@ -149,6 +153,7 @@ def lose_worker(site: Site, visitor: Visitor, _: int) -> None:
 
     site.servers.boot(worker)
     _wait_until_ready(site)
+    _acknowledge_losses(site)
 
 
 @procedure(when=partial(_has_two_servers, managers=2), weight=5)
@@ -170,8 +175,7 @@ def take_over(site: Site, visitor: Visitor, choice: int) -> None:
     until(lost.answers, f"{lost.name} is back")
     guide.run_block("swarm leave --force")
     _set_members(site, [survivor, lost])
-    if any(volume.get("Losses") for volume in site.volumes()):
-        site.guide("tutorial").run_block("shoal volume ack")
+    _acknowledge_losses(site)
 
 
 @procedure(weight=4)

@@ -318,7 +318,7 @@ async def test_new_token_does_not_undo_a_manual_deploy(
     await manager.call("POST", PATH, {"Project": {"services": {"web": {"image": "web:2"}}}})
 
     await enable_sync(manager, Secret="token")
-    await leader.poll()
+    await leader.poll(60)
     assert repository.requests[-1].key == b"hush"
     assert leader.image == "web:2"
 
