@@ -114,10 +114,8 @@ class NetworkUseWatcher:
         if not ports and not socket_mounts:
             return NetworkObservation()
 
-        if watched.age >= STARTUP_ROUNDS:
-            watched.rounds_until_scan = (
-                MAX_ROUNDS_BETWEEN_SCANS  # it has started and listens, so nothing waits for a scan
-            )
+        if watched.age >= STARTUP_ROUNDS:  # it has started and listens, so nothing waits for a scan
+            watched.rounds_until_scan = MAX_ROUNDS_BETWEEN_SCANS
 
         is_busy = watched.age < STARTUP_ROUNDS and await self._host.is_busy(task_id)
         is_starting = is_busy and watched.was_busy  # one busy moment may be a query
