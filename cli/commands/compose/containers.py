@@ -29,6 +29,7 @@ from cli.names.containers import running_tasks, task_container_id
 from cli.names.services import Service, compose_service_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
+from cli.show.prompt import is_interactive
 from cli.stack.current import announce_remote_project, current_project_name, find_project_services
 from cli.stack.replicas import select_replica_tasks
 from cli.terminal.tty import check_stdin_is_tty
@@ -174,6 +175,8 @@ def execute(session: CliSession, /, service: str, index: int, **_: object) -> No
     ctx = click.get_current_context()
     tty = should_allocate_tty(read_options(TerminalFlags, ctx.params))
     request = exec_request_body(ctx, read_options(ExecFlags, ctx.params)._replace(tty=tty))
+    if is_interactive():  # a script may parse the command's stderr
+        announce_remote_project(session)
     exec_id = create_exec(session.client, _find_containers(session, service, index)[0], request)
     raise SilentExit(start_exec(session.client, exec_id, request))
 

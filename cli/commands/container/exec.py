@@ -20,6 +20,7 @@ from cli.names.arguments import name_argument, project_name_option, qualify_name
 from cli.names.containers import pick_task_container, run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 from cli.show.prompt import is_interactive
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 from cli.terminal.tty import check_stdin_is_tty, console_size, has_unread_stdin
@@ -73,6 +74,8 @@ def execute(session: CliSession, /, container: str, project: str, **_: object) -
         check_stdin_is_tty(bool(flags.interactive), bool(flags.tty))
 
     def create_in_service(match: ServiceOrStackMatch) -> str:
+        if is_interactive():  # a script may parse the command's stderr
+            announce_remote_target(session, "Target", container)
         if flags.interactive is None and not flags.detach:
             request["AttachStdin"] = not flags.tty or os.isatty(0)
         if flags.tty is None and request["AttachStdin"] and is_interactive():

@@ -10,6 +10,7 @@ import pytest
 from cli import catalog
 from cli.api.client import DaemonClient
 from cli.api.node_info import is_development_node
+from cli.commands.compose import containers
 from cli.commands.stack import down
 from cli.main import run_command_line
 from cli.stack import target
@@ -41,7 +42,7 @@ CHANGING = {
     "volume restore": "--in-place data",
     "volume revert": "data",
 }
-# `compose exec` and `exec` are left out, because what they change is up to the user's command.
+# `compose exec` and `exec` name their target only on a terminal, because stderr belongs to the user's command.
 NOT_CHANGING = {
     "compose": "build config exec images logs ls port ps pull stats top version wait attach",
     "stack": "config diff history logs ls ps services",
@@ -112,6 +113,12 @@ def test_remote_target_is_named_once_on_stderr(run: Run, command: str) -> None:
     result = run(f"{command} {CHANGING[command]}")
     assert len(re.findall(r"^\w+ \S+ on context default \(unix://", result.err, re.M)) == 1, result.err
     assert "unix://" not in result.out
+
+
+def test_exec_names_its_target_only_on_a_terminal(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "on context" not in run("compose exec -T web true").err
+    monkeypatch.setattr(containers, "is_interactive", lambda: True)
+    assert run("compose exec -T web true").err.startswith("Stack shop on context default (")
 
 
 def test_local_daemon_is_named_only_through_a_context(run: Run) -> None:
