@@ -169,7 +169,9 @@ def _inherit_restart_markers(spec: ServiceSpec, existing: Service, *, is_forced:
 
 
 def _has_synced_files(service: Service) -> bool:
-    return service.spec_version.index in service.synced_versions
+    """Return whether tasks that no update replaces have synced files. They keep an earlier version after a change of placement."""
+    in_use = {service.spec_version.index, *service.past_templates}.intersection(service.synced_versions)
+    return any(not is_replaced_version(service, version) for version in in_use)
 
 
 def _is_update_stuck(service: Service) -> bool:

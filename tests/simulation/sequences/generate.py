@@ -112,6 +112,7 @@ class _Generator:
         self._imports = is_virtual and seed % 11 in (1, 6)
         self._upgrades = is_virtual and seed % 11 in (2, 9)
         self._uses_editor = is_virtual and seed % 13 in (8, 11)
+        self._watches = is_virtual and seed % 13 in (4, 9)
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -143,6 +144,8 @@ class _Generator:
             steps.append(f"foreign-build {self._choose('run', 'run', 'create', 'no-build', 'up')}")
         if self._uses_editor:
             steps.append(f"dashboard-edit {self._choose(1, 2, 3)}")
+        if self._watches:
+            steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
         return [*steps, "heal", "down"]
 
     def _extend(self, steps: list[str], weights: dict[str, float], length: int) -> None:

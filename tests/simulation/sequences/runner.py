@@ -18,6 +18,7 @@ from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import virtual_cluster
+from tests.simulation.sequences.watch_steps import WatchSteps
 
 STEP_GROUPS = (
     DirectSteps,
@@ -28,6 +29,7 @@ STEP_GROUPS = (
     ImportSteps,
     ReferenceSteps,
     RotationSteps,
+    WatchSteps,
 )
 MAX_OUTAGE = 30  # seconds for a stop-first update, including a move of its volume
 MAX_FAULTY_OUTAGE = 80  # the same with a slow start or a rollback

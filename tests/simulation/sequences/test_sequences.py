@@ -159,6 +159,7 @@ SEQUENCES = {
         f"up; edit migrate none; {NEXT}; up; service-rollback web; variable apply 1; heal; rollback"
     ),
     "update without a removed dependency": "up; edit migrate none; edit fault web-crash; up; wait 35; service-update web env",
+    "remote watch": "watch nothing; watch scale; watch constrain",
     "dashboard edit": "edit uploads path; dashboard-edit 2; rollback; heal",
     "return to the version that ran during an upgrade": (
         "edit proxy proxy; edit health no; install-older; up; upgrade; service-update web env; up"
