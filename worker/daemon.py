@@ -242,8 +242,15 @@ class WorkerDaemon:
             self._connection.is_responsive,
         )
         self._quiescer = quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
+        self._synced_mounts = SyncedMounts(volumes, settings.root / "synced")
         self._replicator = replicator = VolumeReplicator(
-            volumes, quiescer, peers, self._node_id, lease.wait_for_first_ack, self._lease_server.wait_until_promotable
+            volumes,
+            quiescer,
+            peers,
+            self._node_id,
+            lease.wait_for_first_ack,
+            self._lease_server.wait_until_promotable,
+            self._synced_mounts.restore_before_handover,
         )
         self._backups = BackupService(settings, self._events, volumes, quiescer, replicator, peers, self._membership)
         self._task_volumes = TaskVolumes(volumes, quiescer, replicator, self._node_id, self._backups.volume_states)
@@ -270,7 +277,6 @@ class WorkerDaemon:
 
     def _create_session(self) -> ManagerSession:
         hooks = LifecycleHooks(self._events, self._containers, self._execs)
-        self._synced_mounts = SyncedMounts(self._volumes, self._settings.root / "synced")
         self._host = EngineTaskHost(
             self._settings,
             self._events,

@@ -338,3 +338,46 @@ def test_up_restores_what_a_killed_watch_synced(project: Project):
         "/data/page:stored",
     ]
     assert other.try_shoal("plan").returncode == 0
+
+
+def test_watch_spares_mounts_and_its_edits_are_restored_after_a_rename_or_a_move(project: Project):
+    shared = f"/dev/shm/{project.name}"
+    for host in project.target.hosts:
+        host.run("sh", "-ec", f"mkdir -p {shared}/www; echo released | tee {shared}/www/page {shared}/conf")
+    compose = f"""
+        name: {project.name}
+        services:
+          web:
+            <<: {{{IDLE}}}
+            deploy: {{update_config: {{monitor: 100ms}}}}
+            volumes: ["{shared}/www:/app/www", "{shared}/conf:/app/conf", "data:/app/storage/data"]
+            develop: {{watch: [{{action: sync, path: ./src, target: /app}}]}}
+          mover:
+            <<: {{{IDLE}}}
+            deploy: {{update_config: {{monitor: 100ms}}}}
+            volumes: ["moved:/moved"]
+            develop: {{watch: [{{action: sync, path: ./src/www, target: /moved}}]}}
+        volumes: {{data: {{}}, moved: {{}}}}
+    """
+    project.write({"compose.yaml": compose, "src/storage/notes": "local", "src/www/other": "local"})
+    deploy(project)
+    project.exec("web", "echo upload >/app/storage/data/upload")
+    project.exec("mover", "echo stored >/moved/page")
+
+    def read_files(service: str) -> list[str]:
+        return sorted(project.exec(service, "grep -rs . /app /moved || true").split())
+
+    with running_watch(project.target.hosts[0].url, project.directory, "watch", "--no-up") as read_output:
+        shutil.rmtree(project.directory / "src/storage")
+        until(lambda: "would empty the mount at /app/storage/data" in read_output(), "the deletion is refused")
+        project.write({"src/conf": "draft", "src/www/page": "draft", "src/storage/data/page": "draft"})
+        until(lambda: sum(":draft" in line for line in read_files("web")) == 3, "the edits are synced", every=0.5)
+        until(lambda: read_files("mover") == ["/moved/page:draft"], "the edit is synced", every=0.5)
+
+    source = project.host_of("mover")
+    destination = next(host for host in project.target.hosts if host is not source)
+    project.shoal("volume", "move", f"{project.name}_moved", destination.name)
+    project.write({"compose.yaml": compose.replace("web:", "site:")})
+    project.shoal("up", "--wait", "--yes")
+    assert read_files("site") == ["/app/conf:released", "/app/storage/data/upload:upload", "/app/www/page:released"]
+    assert read_files("mover") == ["/moved/page:stored"]

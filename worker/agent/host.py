@@ -148,7 +148,8 @@ class EngineTaskHost:
         await wait_for_claim(container)
         await self.task_volumes.wait_for_predecessor(container)
         await self.lease.admit_task(container)
-        await self.synced_mounts.restore_for_new_task(container, self._created_versions.pop(task_id, None))
+        version = self._created_versions.pop(task_id, None)
+        await self.synced_mounts.restore_for_new_task(container, version, self.task_volumes.is_service_active)
         await self._project_mounts.prepare(container)
         claim_container_name(self.containers, container)
         if await self.containers.start(id):

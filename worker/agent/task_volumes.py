@@ -145,6 +145,11 @@ class TaskVolumes:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))
         return task is None or task.desired_state.order >= TaskState.SHUTDOWN.order
 
+    def is_service_active(self, service_id: str) -> bool:
+        """Return whether this node has a task of the service that is not being shut down."""
+        tasks = (task for task in self._tasks.values() if task.service_id == service_id)
+        return any(task.desired_state.order < TaskState.SHUTDOWN.order for task in tasks)
+
     def request_report(self) -> None:
         """Trigger a state report, because a task may have created a volume."""
         self._replicator.changed.set()

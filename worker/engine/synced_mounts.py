@@ -1,7 +1,8 @@
 """Undoes what a remote `shoal watch` synced into mounts, which outlive the containers that a deploy replaces.
 
 Each sync is journaled first (worker/volumes/sync_journal.py), under the version of the task's service. The files are restored before a
-task of another version starts. The managers ensure that the next deploy creates one (manager/api/synced_files.py).
+task of another version starts. The managers ensure that the next deploy creates one (manager/api/synced_files.py). A named volume's
+journal is not replicated, so its files are also restored before the volume is handed over to another node.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import hashlib
 import os
 import posixpath
 import tempfile
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import IO
@@ -19,7 +20,7 @@ from typing import IO
 import structlog
 
 from common.aio.shielded_thread import run_in_thread_shielded
-from common.errors import Unavailable
+from common.errors import Conflict, Unavailable
 from common.project_paths import PATH_KIND_LABEL
 from common.projectfiles.listing import DIRECTORY, SYMLINK, encode_name, format_digest
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, Container
@@ -36,10 +37,13 @@ from worker.volumes.sync_journal import (
     REGULAR_FILE,
     FileState,
     JournaledDirectory,
+    SyncJournal,
     read_journal,
     record_sync,
     restore_originals,
 )
+
+_PERSISTENT_MOUNT_TYPES = ("volume", "bind")
 
 log = structlog.get_logger()
 
@@ -60,7 +64,7 @@ class SyncedMounts:
     async def recording(
         self, container: Container, root: str, changes: Mapping[str, FileState], version: int
     ) -> AsyncIterator[None]:
-        """Journal the changes that the block makes to the container's paths. Raises NoSpace and Unavailable.
+        """Journal the changes that the block makes to the container's paths. Raises Conflict, NoSpace and Unavailable.
 
         `root` is the container's root directory, and the caller has acquired its volumes.
         """
@@ -74,9 +78,13 @@ class SyncedMounts:
 
     def _record(self, container: Container, root: str, changes: Mapping[str, FileState], version: int) -> None:
         by_directory: dict[JournaledDirectory, dict[str, FileState]] = {}
+        journaled = [point for point in container.record.mounts if self._is_writable_directory(point)]
         for path, state in _resolve_paths(root, changes):
+            if state.kind != DIRECTORY:
+                _require_no_mount_within(path, journaled)
+
             point = _find_mount(container, path)
-            if point and is_persistent_mount(point):
+            if point and point in journaled:
                 name = posixpath.normpath(posixpath.join(point.subpath, posixpath.relpath(path, point.destination)))
                 by_directory.setdefault(self._locate(point), {})[name] = state
 
@@ -85,18 +93,30 @@ class SyncedMounts:
                 directory, names, container.labels.get(SERVICE_NAME_LABEL, ""), _tag_version(container, version)
             )
 
-    async def restore_for_new_task(self, container: Container, version: int | None) -> None:
-        """Undo the syncs into other versions of the task's service. `version` is None if it is unknown."""
-        for point in filter(is_persistent_mount, container.record.mounts):
+    def _is_writable_directory(self, point: MountPoint) -> bool:
+        """A mounted file needs no journal: a sync replaces its mount point in the container, and never its source."""
+        return is_persistent_mount(point) and (self._locate(point).data / point.subpath).is_dir()
+
+    async def restore_for_new_task(
+        self, container: Container, version: int | None, is_service_active: Callable[[str], bool]
+    ) -> None:
+        """Undo the syncs that the task supersedes. `version` is None if it is unknown. `is_service_active` takes a service ID."""
+        for point in container.record.mounts:
+            if point.type not in _PERSISTENT_MOUNT_TYPES:
+                continue
             directory = self._locate(point)
             if not directory.journal.exists():
                 continue
 
             journal = await asyncio.to_thread(read_journal, directory.journal_parent)
-            synced = journal.versions.get(container.labels.get(SERVICE_NAME_LABEL, ""))
-            if synced is not None and synced != _tag_version(container, version):
+            if _is_superseded(journal, container, version, is_service_active):
                 async with self._acquired(point, container):
                     await self.restore(point)
+
+    async def restore_before_handover(self, volume: str) -> None:
+        """Undo the syncs into a named volume. A project volume contains its journal, and is left as it is."""
+        if volume in self._volumes.names():
+            await self.restore(MountPoint(type="volume", destination="", name=volume))
 
     async def restore(self, point: MountPoint) -> None:
         """Undo all syncs into a mount. After a failure, the service still starts, and its next task tries again."""
@@ -134,7 +154,17 @@ class SyncedMounts:
 
 
 def is_persistent_mount(point: MountPoint) -> bool:
-    return point.rw and point.type in ("volume", "bind")
+    return point.rw and point.type in _PERSISTENT_MOUNT_TYPES
+
+
+def _is_superseded(
+    journal: SyncJournal, container: Container, version: int | None, is_service_active: Callable[[str], bool]
+) -> bool:
+    """Return whether the task has another version than the synced one, or the synced services are gone, as after a rename."""
+    synced = journal.versions.get(container.labels.get(SERVICE_NAME_LABEL, ""))
+    if synced is not None:
+        return synced != _tag_version(container, version)
+    return not any(is_service_active(tag.partition("/")[0]) for tag in journal.versions.values())
 
 
 def _tag_version(container: Container, version: int | None) -> str:
@@ -143,8 +173,22 @@ def _tag_version(container: Container, version: int | None) -> str:
 
 
 def _find_mount(container: Container, path: str) -> MountPoint | None:
-    around = (point for point in container.record.mounts if f"{path}/".startswith(f"{point.destination.rstrip('/')}/"))
+    around = (point for point in container.record.mounts if _is_within(path, point.destination))
     return max(around, key=lambda point: len(point.destination), default=None)
+
+
+def _require_no_mount_within(path: str, points: list[MountPoint]) -> None:
+    """Raise Conflict if deleting `path` would empty a mount, which holds the application's data and not the checkout's."""
+    for point in points:
+        if _is_within(point.destination, path):
+            raise Conflict(
+                f"cannot delete {path}, which would empty the mount at {point.destination}: "
+                "restore the local directory, or add it to the watch rule's `ignore`"
+            )
+
+
+def _is_within(path: str, directory: str) -> bool:
+    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
 def _resolve_paths(root: str, changes: Mapping[str, FileState]) -> Iterator[tuple[str, FileState]]:
@@ -174,5 +218,5 @@ def list_archive_changes(archive: IO[bytes], destination: str) -> dict[str, File
             digest = hashlib.sha256()
             for view in read_data():
                 digest.update(view)
-            changes[locate(entry.name)] = FileState(REGULAR_FILE, format_digest(digest))
+            changes[locate(entry.name)] = FileState(REGULAR_FILE, format_digest(digest), int(entry.mtime))
     return changes

@@ -41,10 +41,17 @@ _TEMPORARY_NAME = ".shoal-restoring"
 
 
 class FileState(NamedTuple):
-    """Identifies what a name holds. `content` is the digest of a regular file, or the encoded target of a symlink."""
+    """Identifies what a name holds. `content` is the digest of a regular file, or the encoded target of a symlink.
+
+    A regular file's `mtime`, in seconds, distinguishes a synced file from one that the application wrote with the same content.
+    """
 
     kind: str
     content: str = ""
+    mtime: int = 0
+
+    def has_content_of(self, other: FileState) -> bool:
+        return (self.kind, self.content) == (other.kind, other.content)
 
 
 ABSENT = FileState("absent")
@@ -134,8 +141,8 @@ def _record_change(root: int, store: int, journal: SyncJournal, name: str, state
         entry = _describe_original(root, name, current)
         journal.files[encode_name(name)] = entry
 
-    if current == entry.original and current != state and current.kind == REGULAR_FILE:
-        entry.original = FileState(REGULAR_FILE, _save_content(root, name, store))
+    if current.kind == REGULAR_FILE and current.has_content_of(entry.original) and not current.has_content_of(state):
+        entry.original = entry.original._replace(content=_save_content(root, name, store))
     if state not in entry.synced:
         entry.synced.append(state)
 
@@ -158,7 +165,7 @@ def _read_state(root: int, name: str) -> FileState:
             return FileState(SYMLINK, encode_name(os.readlink(base, dir_fd=parent)))
     if not stat.S_ISREG(status.st_mode):
         return _SPECIAL_FILE
-    return FileState(REGULAR_FILE, _digest_file(root, name))
+    return FileState(REGULAR_FILE, _digest_file(root, name), int(status.st_mtime))
 
 
 def _digest_file(root: int, name: str) -> str:
@@ -220,7 +227,7 @@ def restore_originals(directory: JournaledDirectory) -> None:
         write_json(store, _JOURNAL_NAME, journal)
 
         for name in sorted(other_kinds, reverse=True):
-            _remove_synced(root, name)
+            _remove_synced(root, name, restorable[name])
         for name in sorted(restorable):
             _put_back(root, store, name, restorable[name])
 
@@ -229,10 +236,10 @@ def restore_originals(directory: JournaledDirectory) -> None:
         shutil.rmtree(JOURNAL_DIRECTORY, dir_fd=parent)
 
 
-def _remove_synced(root: int, name: str) -> None:
+def _remove_synced(root: int, name: str, entry: SyncedFile) -> None:
     """Remove a file, or a directory in which the application has no files."""
     tree = ProjectTree(root)
-    if not tree.exists(name):
+    if not tree.exists(name) or _read_state(root, name) not in entry.synced:
         return
     with open_parent(root, name) as (parent, base):
         if not tree.is_directory(name):
@@ -244,6 +251,9 @@ def _remove_synced(root: int, name: str) -> None:
 def _put_back(root: int, store: int, name: str, entry: SyncedFile) -> None:
     current = _read_state(root, name)
     original = entry.original
+    if current not in entry.synced:  # tasks that are still running can write at any time
+        return
+
     is_blocked = current.kind not in (ABSENT.kind, original.kind)
     if original == ABSENT or is_blocked or not ProjectTree(root).is_directory(parent_name(name) or "."):
         return
@@ -259,7 +269,7 @@ def _put_back(root: int, store: int, name: str, entry: SyncedFile) -> None:
             os.symlink(decode_name(original.content), _TEMPORARY_NAME, dir_fd=parent)
             os.chown(_TEMPORARY_NAME, entry.uid, entry.gid, dir_fd=parent, follow_symlinks=False)
             os.rename(_TEMPORARY_NAME, base, src_dir_fd=parent, dst_dir_fd=parent)
-        elif current == original:
+        elif current.has_content_of(original):
             with open(open_regular_file_in_root(parent, base), "rb") as file:
                 _set_metadata(file.fileno(), entry)
         else:
@@ -291,7 +301,7 @@ class RestoredProjectTree(ProjectTree):
             return super().has_content(name, entry)
         if entry.kind == SYMLINK:
             return self._originals[name] == FileState(SYMLINK, encode_name(entry.content))
-        return self._originals[name] == FileState(REGULAR_FILE, entry.content)
+        return self._originals[name].has_content_of(FileState(REGULAR_FILE, entry.content))
 
     def children(self, name: str) -> list[str]:
         present = super().children(name) if super().is_directory(name) else []

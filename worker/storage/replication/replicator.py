@@ -81,6 +81,8 @@ class VolumeReplicator:
 
     Two callbacks connect this class to fencing (worker/storage/fencing). `wait_for_lease` delays periodic syncs until tasks have
     deadlines. `wait_until_promotable` delays a promotion until this node's promises to the old primary have expired.
+
+    `prepare_handover` receives the name of a volume whose writers have stopped, before its last sync.
     """
 
     def __init__(
@@ -91,6 +93,7 @@ class VolumeReplicator:
         node_id: Callable[[], str],
         wait_for_lease: Callable[[], Awaitable[None]] = _no_wait,
         wait_until_promotable: Callable[[str], Awaitable[None]] = _no_wait,
+        prepare_handover: Callable[[str], Awaitable[None]] = _no_wait,
     ) -> None:
         self.changed = volumes.changed
         self._volumes = volumes
@@ -98,6 +101,7 @@ class VolumeReplicator:
         self._peers = peers
         self._node_id = node_id
         self._wait_for_lease = wait_for_lease
+        self._prepare_handover = prepare_handover
         self._workspaces = MemoryWorkspaces(volumes.memory_dir)
         self._helpers = ReplicationHelperPool()
         self._replica_store = VolumeReplicaStore(volumes.replicas_dir, self._helpers, self._find_seed_data)
@@ -300,6 +304,7 @@ class VolumeReplicator:
         if placement.revert_to:  # nothing is sent, and without a handover record the data is set aside
             self._volumes.record_epoch(name, placement.epoch)
             return
+        await self._prepare_handover(name)
         started = datetime.now(UTC)
         if self._move_report(name) is None:  # a retry does not extend the managers' timeout
             self._report_move_phase(placement, MOVE_SENDING)
@@ -329,6 +334,7 @@ class VolumeReplicator:
         placement = self._own_placement(name)
         if placement is None or not placement.replicas or not await self.roles.prepare_for_sync(placement):
             return None
+        await self._prepare_handover(name)
         # A new replica's first sync must not delay the others.
         node_ids = [id for id in placement.replicas if id in placement.states] or placement.replicas
         # The writers' exits are not recorded, so they still appear to be running.

@@ -21,6 +21,8 @@ from worker.volumes.sync_journal import (
     restore_originals,
 )
 
+EDITED_AT = 1_000_000
+
 
 def digest(text: str) -> str:
     return format_digest(hashlib.sha256(text.encode()))
@@ -38,9 +40,11 @@ def write(volume: JournaledDirectory, name: str, text: str | None) -> None:
 
 
 def sync(volume: JournaledDirectory, name: str, text: str | None) -> None:
-    state = ABSENT if text is None else FileState(REGULAR_FILE, digest(text))
+    state = ABSENT if text is None else FileState(REGULAR_FILE, digest(text), EDITED_AT)
     record_sync(volume, {name: state}, "shop_web", "1")
     write(volume, name, text)
+    if text is not None:
+        os.utime(volume.data / name, (EDITED_AT, EDITED_AT))
 
 
 def snapshot(volume: JournaledDirectory) -> dict[str, tuple[int, str]]:
@@ -94,6 +98,28 @@ def test_later_writes_of_the_application_stay(volume: JournaledDirectory) -> Non
     restore_originals(volume)
     files = {name: text for name, (_, text) in snapshot(volume).items() if text and name != "link"}
     assert files == dict.fromkeys(("page", "new/upload", "media/photo"), "application")
+
+
+def test_file_that_the_application_rewrote_with_the_synced_content_stays(volume: JournaledDirectory) -> None:
+    for name in ("page", "new"):
+        sync(volume, name, "next release")
+        write(volume, name, "next release")
+    before = snapshot(volume)
+    restore_originals(volume)
+    assert snapshot(volume) == before
+
+
+def test_writes_during_the_restore_stay(volume: JournaledDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("page", "new"):
+        sync(volume, name, "draft")
+
+    def write_after_the_scan(*_: object) -> None:
+        for name in ("page", "new"):
+            write(volume, name, "application")
+
+    monkeypatch.setattr(sync_journal, "write_json", write_after_the_scan)
+    restore_originals(volume)
+    assert [(volume.data / name).read_text() for name in ("page", "new")] == ["application"] * 2
 
 
 def test_recorded_sync_that_never_happened_changes_nothing(volume: JournaledDirectory) -> None:
