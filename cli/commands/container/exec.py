@@ -20,8 +20,8 @@ from cli.names.arguments import name_argument, project_name_option, qualify_name
 from cli.names.containers import pick_task_container, run_on_container_or_services
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
 from cli.show.prompt import is_interactive
+from cli.stack.announce import announce_remote_target
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 from cli.terminal.tty import check_stdin_is_tty, console_size, has_unread_stdin
 from common.notation.pairs import collect_environment
