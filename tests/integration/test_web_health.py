@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from contextlib import closing
 from pathlib import Path
 
 from common.model import NodeDescription, WebRoute
@@ -12,6 +13,7 @@ from worker.proxy.health import NodeHealth
 from worker.proxy.plan import ProxyInputs
 
 PORT = 8404
+PROXY_V2_LOCAL = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
 ENABLED = ProxyInputs(settings=WebSettings(health_port=PORT))
 SHOP = service("shop", WebRoute(host="shop.example.com", tls="off"))
 
@@ -61,6 +63,30 @@ async def test_health_url_returns_after_a_boot_without_managers(tmp_path: Path) 
 
         await testbed.set_services(SHOP, confirmed=False)
         await wait_for_response(testbed, 200, "ok")
+
+
+async def test_proxy_protocol_header_is_optional(tmp_path: Path) -> None:
+    async with proxy_testbed(tmp_path) as testbed:
+        trusted = [f"{testbed.host.outside_address}/32", "127.0.0.1/32"]
+        settings = WebSettings(health_port=PORT, trusted=trusted, proxy_protocol=True)
+        await testbed.set_services(SHOP, needs=ProxyInputs(settings=settings))
+
+        for state, status in ((NodeHealth.OK, 200), (NodeHealth.ISOLATED, 503)):
+            testbed.proxy.health.set_state(state)
+            await wait_for_response(testbed, status, state)
+            for header in (b"", b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n", PROXY_V2_LOCAL):
+                response = await send_raw_check(header)
+                assert response.startswith(f"HTTP/1.1 {status}")
+                assert response.endswith(state)
+
+
+async def send_raw_check(header: bytes) -> str:
+    """Return everything that the proxy sends until it closes the connection."""
+    async with asyncio.timeout(20):
+        reader, writer = await asyncio.open_connection("127.0.0.1", PORT)
+        with closing(writer):
+            writer.write(header + b"GET /health HTTP/1.1\r\nHost: node\r\n\r\n")
+            return (await reader.read()).decode()
 
 
 async def test_port_conflict_is_reported_and_leaves_routes_working(tmp_path: Path) -> None:

@@ -19,6 +19,7 @@ from worker.proxy.layout import (
     HEALTH_KEY,
     HEALTH_MAP,
     PASSTHROUGH_MAP,
+    PROBE_SOCKET,
     ROUTES_MAP,
     TLS_SOCKET,
     TRUSTED_PROXIES_FILE,
@@ -39,6 +40,7 @@ _FORWARDED_HEADERS = {
 }
 _SET_HOST_RULE = "http-request set-var(txn.host) req.hdr(host),field(1,:),lower,rtrim(.)"
 _TO_WILDCARD = "regsub(^[^.]+,*)"  # converts shop.example.com to *.example.com
+_PROXY_HEADER_PREFIXES = "50524f5859 0d0a0d0a00"  # the first five bytes of versions 1 and 2
 _URI_NORMALIZERS = (
     *("fragment-strip", "percent-to-uppercase", "path-merge-slashes"),
     *("path-strip-dot", "path-strip-dotdot full"),
@@ -53,7 +55,8 @@ def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
     if any(site.route.login for site in plan.http_sites):
         yield _forward_auth_frontend(plan)
     if plan.health_sockets:
-        yield _health_frontend(plan)
+        yield _optional_header_frontend(plan) if plan.settings.proxy_protocol else _health_frontend(plan)
+        yield _health_backend()
     yield _default_backend()
     yield _successor_backend(plan)
 
@@ -164,17 +167,44 @@ def _forward_auth_frontend(plan: ProxyConfigPlan) -> str:
 
 
 def _health_frontend(plan: ProxyConfigPlan) -> str:
-    """Render the frontend for load balancers' health checks. It closes each connection, so no check reaches a replaced process."""
-    body = "content-type text/plain lf-string %[var(txn.health)]"
+    return "\n".join(("frontend health", *_bind_line("HEALTH", plan.health_sockets), "  default_backend .health"))
+
+
+def _optional_header_frontend(plan: ProxyConfigPlan) -> str:
+    """Render a health frontend that accepts checks with and without a PROXY protocol header, because load balancers differ.
+
+    A listener cannot make the header optional, so checks that have one pass through an internal listener.
+    """
     return "\n".join(
         (
             "frontend health",
+            "  mode tcp",
             *_bind_line("HEALTH", plan.health_sockets),
-            "  option httpclose",
-            *_proxy_protocol_rules(plan),
+            "  tcp-request inspect-delay 10s",
+            "  tcp-request content accept if { req.len ge 5 }",
+            f"  use_backend .probe if {{ req.payload(0,5) -m bin {_PROXY_HEADER_PREFIXES} }}",
+            "  default_backend .health",
+            "",
+            "backend .probe",
+            "  mode tcp",
+            f"  server probe unix@/{PROBE_SOCKET}",
+            "",
+            "frontend probe",
+            '  bind "fd@${PROBE}" accept-proxy',
+            "  default_backend .health",
+        )
+    )
+
+
+def _health_backend() -> str:
+    """Render the response to health checks. It closes each connection, so no check reaches a replaced process."""
+    response = "content-type text/plain lf-string %[var(txn.health)] hdr connection close"
+    return "\n".join(
+        (
+            "backend .health",
             f"  http-request set-var(txn.health) str({HEALTH_KEY}),map_str({HEALTH_MAP})",
-            f"  http-request return status 200 {body} if {{ var(txn.health) -m str {NodeHealth.OK} }}",
-            f"  http-request return status 503 {body}",
+            f"  http-request return status 200 {response} if {{ var(txn.health) -m str {NodeHealth.OK} }}",
+            f"  http-request return status 503 {response}",
         )
     )
 

@@ -7,8 +7,9 @@ from worker.proxy import quoting
 CONFIG_FILE, CHROOT_DIR = "haproxy.cfg", "jail"
 TLS_SOCKET, CLEARTEXT_SOCKET = "inner.sock", "clear.sock"  # frontend sockets with and without TLS
 LOGIN_SOCKET = "login.sock"
+PROBE_SOCKET = "probe.sock"  # for health checks that start with a PROXY protocol header
 # Sockets in CHROOT_DIR through which HAProxy connects to itself or to its successor, keyed by environment variable.
-INTERNAL_SOCKETS = {"INNER": TLS_SOCKET, "CLEAR": CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET}
+INTERNAL_SOCKETS = {"INNER": TLS_SOCKET, "CLEAR": CLEARTEXT_SOCKET, "LOGIN": LOGIN_SOCKET, "PROBE": PROBE_SOCKET}
 ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
 PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
 HELD_BACKENDS_FILE = "held"  # the backends in which requests wait for a task
