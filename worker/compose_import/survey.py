@@ -320,14 +320,26 @@ def _describe_bad_state(document: Document) -> str:
 
 
 def _find_outside_users(documents: list[Document], others: list[Document]) -> Iterator[str]:
-    """Name the running containers of other projects that use one of the project's volumes."""
+    """Name the running containers of other projects that use one of the project's volumes, or write to its data.
+
+    Acceptance cannot replace this check: a directory that changes during the last copy arrives inconsistent.
+    """
     volumes = {mount.get("Name") for document in documents for mount in document["Mounts"]} - {None, ""}
+    written = [path for document in documents for path in _written_project_paths(document)]
 
     for other in others:
         mounts = other.get("Mounts") or ()
         shared = [f"volume {mount['Name']}" for mount in mounts if mount.get("Name") in volumes]
+        writable = (mount.get("Source", "") for mount in mounts if mount.get("RW", True))
+        shared += [source for source in writable if is_within(source, written)]
         if shared and other["State"] in ("running", "paused", "restarting"):
             yield f"container {_listed_name(other)} of another project also uses {shared[0]}: stop it first"
+
+
+def _written_project_paths(document: Document) -> list[str]:
+    directory = document["Config"]["Labels"].get(_DIRECTORY_LABEL, "/")
+    sources = (mount["Source"] for mount in document["Mounts"] if mount["Type"] == "bind" and mount["RW"])
+    return [source for source in sources if can_hold_data(source) and is_within(source, [directory])]
 
 
 async def _find_outside_mounts(

@@ -5,7 +5,7 @@ import pytest
 from common.model.compose_import import ComposeContainer, FoundComposeProject
 from worker.compose_import.configuration import digest_variables, list_container_settings, with_differences
 from worker.compose_import.host_references import find_host_references
-from worker.compose_import.survey import survey_docker_roots
+from worker.compose_import.survey import _find_outside_users, survey_docker_roots
 from worker.host.docker_roots import find_docker_roots
 
 SERVICE = {"image": "app", "command": "serve s3cret", "environment": {"KEY": "s3cret"}, "ports": ["127.0.0.1:8002:80"]}
@@ -63,6 +63,26 @@ def test_port_is_compared_with_dockers_default_address(addresses, is_different):
 def test_only_the_proxy_variables_of_dockers_client_are_ignored():
     found = compare({}, Config=CONFIG | {"Env": [*CONFIG["Env"], "HTTP_PROXY=a", "AUTH_PROXY=b"]})
     assert [each.text for each in found.differences] == ["service web: Env.AUTH_PROXY is removed"]
+
+
+@pytest.mark.parametrize(
+    ("source", "is_writable", "state", "is_refused"),
+    [
+        ("/srv/blog/data", True, "running", True),
+        ("/srv/blog/data/db", True, "paused", True),
+        ("/srv/blog/data", False, "running", False),
+        ("/srv/blog/data", True, "exited", False),
+        ("/srv/blog/other", True, "running", False),
+    ],
+)
+def test_running_writer_of_a_project_directory_prevents_the_import(source, is_writable, state, is_refused):
+    own = {
+        "Config": {"Labels": {"com.docker.compose.project.working_dir": "/srv/blog"}},
+        "Mounts": [{"Type": "bind", "Source": "/srv/blog/data", "RW": True}],
+    }
+    other = {"Names": ["/cron"], "State": state, "Mounts": [{"Type": "bind", "Source": source, "RW": is_writable}]}
+    obstacles = [*_find_outside_users([own], [other])]
+    assert obstacles == [f"container cron of another project also uses {source}: stop it first"] * is_refused
 
 
 def write_files(root, files):
