@@ -102,6 +102,7 @@ def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[s
 class _Generator:
     def __init__(self, seed: int, is_virtual: bool) -> None:
         self._has_local_data = seed % 10 == 6
+        self._reads_host_path = seed % 17 in (12, 15)
         self._fields = [field for field in EDITS if field != "storage" or not self._has_local_data]
         self._omitted = [] if is_virtual else [*VIRTUAL_ACTIONS]
         if self._has_local_data:
@@ -127,6 +128,8 @@ class _Generator:
         steps.append(f"edit job {self._choose('no', 'no', 'no', 'yes')}")  # a service's mode cannot change later
         if self._has_local_data:
             steps.append(f"edit storage {self._choose('host', 'anonymous')}")
+        elif self._reads_host_path:
+            steps.append("edit storage readonly")
         if self._has_proxy:
             steps.append("edit proxy proxy")
         if self._builds:

@@ -9,6 +9,7 @@ STACKS = ("shop", "blog")
 ROLES = ("db", "migrate", "web", "worker", "proxy")
 REPOSITORY = "localhost:5000/app"
 PATH_VOLUME = "path.site"  # holds ./site, whose only file names the release
+READ_ONLY_PATH = "/usr/share"  # every node has it, so it must never keep a task from moving
 DIRECT_UPDATE = "DIRECT"  # the variable that `service update` adds
 IMAGE_COUNT = 3
 READY_TIMEOUT = 30  # seconds
@@ -65,7 +66,7 @@ class Project:
     route: str = "www"
     volume: str = "data"
     uploads: str = "none"  # a volume of "web", one "shared" with the worker, or a project "path" of all but db
-    storage: str = "none"  # of the worker: a "host" path, an "anonymous" volume, or the "database" volume, read-only
+    storage: str = "none"  # of the worker: a "host" or "readonly" path, an "anonymous" volume, or the "database" volume
     health: str = "yes"  # whether the site has a health check
     job: str = "no"  # whether the migration is a Swarm job
     build: str = "no"  # whether all images but that of db are built, which requires virtual time
@@ -184,6 +185,7 @@ class Project:
         if role == "worker" and self.storage != "none":
             mounts = {
                 "host": f"/srv/{self.stack}:/extra",
+                "readonly": f"{READ_ONLY_PATH}:/extra:ro",
                 "anonymous": "/extra",
                 "database": f"{self.volume}:/extra:ro",
             }

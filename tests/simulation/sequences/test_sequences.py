@@ -53,6 +53,10 @@ SEQUENCES = {
     "rollback after a direct update": f"up; {NEXT}; undo-update web",
     "service rollback to Swarm's rules": "edit uploads web; edit migrate none; stack-deploy; service-rollback web; up",
     "update_config with only a delay": "edit rollout delay; up; edit fault web-crash; up",
+    "read-only host path": (
+        "edit storage readonly; edit uploads shared; edit copies 1; up; change-release 1; change-release 2; drain 0; heal; "
+        "change-release 1; replace-node 2; shutdown 1 80; heal; down"
+    ),
     "planned volume move": "edit uploads shared; up; edit storage database; planned-up",
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
     "down with a finished job": "edit job yes; up; down",

@@ -22,6 +22,7 @@ from common.model import (
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeShutdown
+from common.model.slot_pin import PATH_NON_EMPTY
 from common.model.task import MAX_HOLD_TIME, NetworkUse
 from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
@@ -39,7 +40,7 @@ from tests.harness.store_invariants import find_transition_violations
 from tests.simulation.cluster import Simulation
 from tests.simulation.sequences import older_release
 from tests.simulation.sequences.invariants import require
-from tests.simulation.sequences.project import READY_TIMEOUT, STACKS, Container, parse_environment
+from tests.simulation.sequences.project import READ_ONLY_PATH, READY_TIMEOUT, STACKS, Container, parse_environment
 from tests.simulation.sequences.target import Outage, Violation
 from tests.simulation.volumes import NodeData, SimulatedVolume
 from tests.simulation.worker import Behavior, Fault, Transition, next_transition
@@ -134,6 +135,12 @@ class World(Simulation):
         super().__init__()
         for node in NODES:
             self.add_node(node)
+
+    def add_node(self, id: str, cpus: int = 4, labels: dict[str, str] | None = None) -> None:
+        super().add_node(id, cpus, labels)
+        node = self.view.get(Node, id)
+        description = replace(node.description, host_paths={READ_ONLY_PATH: PATH_NON_EMPTY})
+        self.commit(PutObject(replace(node, description=description)))
 
     def container(self, task: Task) -> Container:
         if task.id not in self._containers:
@@ -380,7 +387,8 @@ class World(Simulation):
         node = self.view.get(Node, id)
         features = older_release.list_features() if is_older else SUPPORTED_FEATURES
         engine = replace(node.description.engine, engine_version=older_release.VERSION if is_older else "")
-        description = replace(node.description, features=features, engine=engine)
+        host_paths = {} if is_older else {READ_ONLY_PATH: PATH_NON_EMPTY}
+        description = replace(node.description, features=features, engine=engine, host_paths=host_paths)
         spec = replace(node.spec, role="manager") if is_manager else node.spec
         self.commit(PutObject(replace(node, description=description, spec=spec)))
 
