@@ -23,7 +23,6 @@ from manager.api.serializers import optional_time
 from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
-from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
 from manager.state.colocation import colocated_volumes
 from manager.state.lookup import node_name, require_object
@@ -123,7 +122,6 @@ def move_volume(view: StoreView, name: str, target: str) -> Sequence[Change]:
         if member is placement or member.move_target or is_primary_available(view, member):
             if node.id != member.primary:
                 check_can_move(view, member, node)
-                _check_has_read_only_paths(view, member, node)
             elif is_reinstating(member):
                 continue
             updated = request_volume_move(view, member, node.id)
@@ -135,16 +133,6 @@ def move_volume(view: StoreView, name: str, target: str) -> Sequence[Change]:
             ):
                 changes.append(PutObject(updated))
     return changes
-
-
-def _check_has_read_only_paths(view: StoreView, placement: VolumePlacement, node: Node) -> None:
-    for requirement in find_volume_path_requirements(view, placement.spec.name):
-        if requirement.is_known_to_lack_path(node):
-            raise Conflict(
-                f"service {requirement.pin.service_name} uses the volume, and reads host path "
-                f"{requirement.find_lacking_path(node)}, which is missing or empty on node {node_name(node)}: copy it first",
-                ("volume", placement.spec.name),
-            )
 
 
 def require_volume_placement(view: StoreView, name: str) -> VolumePlacement:
