@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
@@ -27,6 +27,9 @@ from cli.provision.survey import Survey
 from cli.provision.traffic import JoinedHost, verify_traffic
 from common.protocol import checkup
 from common.text.addresses import bracket_ipv6
+
+if TYPE_CHECKING:
+    from common.responses.doctor import CheckupJson
 
 _MAX_OVERLAY_TESTS = 3  # a node that was just promoted may still be reconnecting
 
@@ -66,8 +69,9 @@ class ClusterFormation:
         """Test the links between the nodes and then real container traffic, and return the problems. Raises CliError."""
         for name in self._plans:
             self._progress.report(name, "testing the overlay network")
+        request = {"DataPathNodes": [*self._node_ids.values()]}
         for _ in range(_MAX_OVERLAY_TESTS):
-            report = self._manager.post(checkup.CHECKUP_PATH, {"DataPathNodes": [*self._node_ids.values()]})
+            report: CheckupJson = self._manager.post(checkup.CHECKUP_PATH, request)
             findings = self._overlay_findings(report)
             if all(finding.severity == WARNING for finding in findings):
                 break
@@ -85,7 +89,7 @@ class ClusterFormation:
                 self._progress.report(name, f"ready ({'manager' if plan.is_manager else 'worker'})", "green")
         return findings
 
-    def _overlay_findings(self, report: dict[str, Any]) -> list[Finding]:
+    def _overlay_findings(self, report: CheckupJson) -> list[Finding]:
         hostnames = [plan.facts.hostname for plan in self._plans.values()]
         findings = [
             Finding(

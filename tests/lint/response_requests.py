@@ -20,7 +20,9 @@ class _Module:
         self.parents = {child: node for node in ast.walk(self.tree) for child in ast.iter_child_nodes(node)}
         self.nodes = [node for node in self.parents if isinstance(node, ast.stmt | ast.Call)]
         self.functions = {node.name: node for node in self.nodes if isinstance(node, _Function)}
-        self.imports = {node.module for node in self.nodes if isinstance(node, ast.ImportFrom)}
+        statements = [node for node in self.nodes if isinstance(node, ast.ImportFrom)]
+        self.imported_names = {f"{node.module}.{each.name}" for node in statements for each in node.names}
+        self.imports = {node.module for node in statements} | self.imported_names
         self.api_names: set[tuple[ast.AST, str]] = set()  # each with the function or module that binds it
 
     def scopes(self, node: ast.AST) -> list[ast.AST]:
@@ -47,6 +49,9 @@ class _Module:
         return bool(found)
 
     def _find_api_names(self, modules: Mapping[str, "_Module"]) -> Iterator[tuple[ast.AST, str]]:
+        for source in filter(None, map(modules.get, self.imported_names)):  # its paths are used as attributes
+            yield from ((self.tree, name) for scope, name in source.api_names if scope is source.tree)
+
         for node in self.nodes:
             if isinstance(node, ast.ImportFrom) and (source := modules.get(node.module)):
                 imported = (each for each in node.names if (source.tree, each.name) in source.api_names)

@@ -31,11 +31,13 @@ def drain(volumes: list[ClusterVolumeJson], volume: ClusterVolumeJson) -> None:
 
 PATHS = """
 PREFIX = "/shoal/v1/cluster"
+CHECKUP = "/shoal/v1/checkup"
 def stack_path(name) -> str:
     return f"{PREFIX}/stacks/{name}"
 """
 
 REQUESTS = """
+from cli import paths
 from cli.paths import PREFIX, stack_path
 
 def command(client):
@@ -46,6 +48,7 @@ def command(client):
     print(client.get(path))  # undeclared
     with client.stream("GET", PREFIX + "/usage") as response:
         samples = response.iter_json()  # undeclared
+    report = client.post(paths.CHECKUP)  # undeclared
     fetch(client, PREFIX)
     typed: list[ClusterVolumeJson] = client.get(f"{PREFIX}/volumes")
     client.delete(path)
