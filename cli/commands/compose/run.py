@@ -22,6 +22,7 @@ from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.stack.announce import announce_remote_target
 from cli.stack.current import load_current_project
+from cli.stack.database_ports import confirm_new_database_ports
 from cli.stack.existing_images import ChosenImages, find_or_build_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.one_off import run_attached_one_off, wait_for_one_off_task
@@ -121,6 +122,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     if flags.container_name:
         _check_name_is_free(session.client, flags.container_name)
     one_off = _with_overrides(project, name, flags, streams)
+    confirm_new_database_ports(session.client, one_off, yes=False)
     if flags.pull:  # not for the dependencies, which a different policy would restart
         one_off = override_pull_policy(one_off, _effective_pull_policy(node, flags.pull))
     one_off, copied_paths = _resolve_volume_options(node, one_off, name, flags.volume)

@@ -51,6 +51,15 @@ def test_terminal_is_asked_only_before_the_first_publication(
     assert WARNING in finding.text
 
 
+@pytest.mark.parametrize("flag", ["--service-ports", "-p 15432:5432"])
+def test_one_off_command_asks_before_it_publishes(laptop: Checkout, monkeypatch: pytest.MonkeyPatch, flag: str) -> None:
+    publish(laptop, "'5432:5432'")
+    answer_on_terminal(monkeypatch, "n")
+    assert WARNING in laptop.shoal(f"compose run --detach {flag} db", code=1)
+    assert laptop.cluster.get("/services") == []
+    assert WARNING not in laptop.shoal("compose run --detach db")
+
+
 def test_service_with_a_derived_name_is_reported_only_once(laptop: Checkout) -> None:
     laptop.write({"compose.yaml": "services: {db.main: {image: db, ports: ['5432:5432']}}"})
     assert "service shop_db.main publishes PostgreSQL" in laptop.shoal("up -d")
