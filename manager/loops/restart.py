@@ -181,10 +181,17 @@ class TaskRestartLoop(TaskCreatingLoop):
 
 
 def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
-    """Return whether the task has ended with its host, and its service starts at boot only with a restart policy."""
+    """Return whether the task has ended with its host, and its restart policy does not cover that exit. Docker decides likewise."""
     if is_job(service) or not runtime_policy(service.spec.labels).follows_restart_policy_at_boot:
         return False
-    return task.status.reason in BOOT_REASONS and restart_policy(service).condition == "none"
+    if task.status.reason not in BOOT_REASONS:
+        return False
+
+    condition = restart_policy(service).condition
+    if condition == "on-failure" and task.status.state is TaskState.SHUTDOWN:
+        container = task.status.container_status
+        return container is None or container.exit_code == 0
+    return condition == "none"
 
 
 def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> bool:

@@ -10,6 +10,7 @@ from common.compose.runtime_policy import COMPOSE_POLICY, DEVELOPMENT_POLICY, SW
 from common.errors import Conflict
 from common.model import Deployment, Service, Task, TaskState
 from common.model.stack import ProjectOrigin
+from common.model.task import ContainerStatus
 from common.reasons import Reason
 from manager.stacks.orphans import keep_orphaned_services
 from manager.stacks.plan import DeployPlan, DeployRejected
@@ -71,9 +72,10 @@ class Laptop(Simulation):
         self.commit(*start_service(self.view, self.named(name), self.new_id))
         self.advance(30)
 
-    def reboot(self, state: TaskState = TaskState.SHUTDOWN, reason: str = Reason.NODE_SHUT_DOWN) -> None:
+    def reboot(self, state: TaskState = TaskState.SHUTDOWN, reason: str = Reason.NODE_SHUT_DOWN, code: int = 0) -> None:
         running = [task for task in self.view.all(Task) if task.status.state is TaskState.RUNNING]
-        ended = [replace(task, status=replace(task.status, state=state).with_reason(reason)) for task in running]
+        exit = {"state": state, "container_status": ContainerStatus(exit_code=code)}
+        ended = [replace(task, status=replace(task.status, **exit).with_reason(reason)) for task in running]
         self.commit(*map(PutObject, ended))
         self.advance(30)
 
@@ -127,6 +129,14 @@ def test_boot_starts_only_services_with_a_restart_policy(state: TaskState, reaso
 
     laptop.up("app", project)
     assert laptop.running_images("app_web") == ["good"] * 2
+
+
+@pytest.mark.parametrize(("code", "running"), [(0, []), (137, ["good"])])
+def test_boot_starts_an_on_failure_service_only_after_an_unclean_exit(code: int, running: list[str]) -> None:
+    laptop = Laptop()
+    laptop.up("app", {"db": service(restart="on-failure")})
+    laptop.reboot(code=code)
+    assert laptop.running_images("app_db") == running
 
 
 def test_orphan_keeps_its_task_until_it_is_removed_on_request() -> None:
