@@ -63,11 +63,11 @@ class UdpLoopbackRelay:
 
 
 class TcpLoopbackRelay:
-    """Relays the TCP port reserved by the socket `holder`. Closing the relay also closes its connections."""
+    """Relays the TCP port reserved by the socket `holder` to the IPv4 `target`. Closing the relay also closes its connections."""
 
-    def __init__(self, holder: socket.socket, port: int) -> None:
+    def __init__(self, holder: socket.socket, port: int, target: tuple[str, int]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._port = port
+        self._target = target
         self._socket = _bind_ipv6_loopback(holder, port)
         self._connections: set[asyncio.Task[None]] = set()
         self._resumption: asyncio.TimerHandle | None = None
@@ -109,7 +109,7 @@ class TcpLoopbackRelay:
                 for sock in (client, upstream):
                     sock.setblocking(False)
                     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                await self._loop.sock_connect(upstream, ("127.0.0.1", self._port))
+                await self._loop.sock_connect(upstream, self._target)
                 await copy_bidirectional(client, upstream)
         except* OSError:
             reset_on_close(client)

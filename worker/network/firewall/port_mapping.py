@@ -13,7 +13,7 @@ from common.errors import InvalidArgument
 from common.model.container import PortBinding
 from worker.network.base import PortMapping
 from worker.network.firewall.firewall import Firewall, PortForward
-from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPortReservations, check_port_mapping
+from worker.network.firewall.ports import IPV6_LOOPBACK, WILDCARD_ADDRESSES, HostPortReservations, check_port_mapping
 from worker.network.kernel import conntrack
 from worker.network.kernel.namespaces import NetnsThreadPool
 
@@ -79,7 +79,16 @@ class PortPublisher:
         new = set(build_port_forwards(ports, after))
         self._firewall.update_forwards(old - new, new - old)
         self._active_forwards = (self._active_forwards - old) | new
+        if before.get(4) != after.get(4):
+            self.retarget_relays(ports, after)
         await self._flush_udp_flows(old - new, new - old)
+
+    def retarget_relays(self, ports: Iterable[PortMapping], targets: ForwardTargets) -> None:
+        """Relay the TCP ports that are published on [::1], which the firewall cannot forward."""
+        for port in ports:
+            if (port.protocol, port.host_ip) == ("tcp", IPV6_LOOPBACK):
+                target = (targets[4], port.container_port) if 4 in targets else None
+                self._ports.retarget_loopback_relay(port.host_port, target)
 
     async def _flush_udp_flows(self, withdrawn: Iterable[PortForward], published: Iterable[PortForward]) -> None:
         """Delete outdated UDP flows, so that a continuous sender reaches the port's current target and not the old address."""

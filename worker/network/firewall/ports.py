@@ -24,6 +24,7 @@ _SOCKET_TYPES = {
     "sctp": (socket.SOCK_STREAM, socket.IPPROTO_SCTP),
 }
 WILDCARD_ADDRESSES = {4: "0.0.0.0", 6: "::"}
+IPV6_LOOPBACK = "::1"
 _USED_BY_SHOAL_HINT = " to another container or service: find it with `shoal ps` or `shoal service ls`"
 _USED_BY_OTHER_HINT = " to another process on this host: find it with `ss -lntup`"
 _EPHEMERAL_ATTEMPTS = 20  # attempts to find a port that is free on all addresses
@@ -119,7 +120,19 @@ class HostPortReservations:
             if protocol == "udp":
                 self._loopbacks[protocol, port] = UdpLoopbackRelay(holder, port)
             elif protocol == "tcp" and self._relays_tcp_loopback and self._is_reserved("tcp", "127.0.0.1", port):
-                self._loopbacks[protocol, port] = TcpLoopbackRelay(holder, port)
+                self._loopbacks[protocol, port] = TcpLoopbackRelay(holder, port, ("127.0.0.1", port))
+
+    def retarget_loopback_relay(self, port: int, target: tuple[str, int] | None) -> None:
+        """Relay a TCP port that is reserved only on [::1] to a container's IPv4 address and port, or stop relaying it."""
+        self._close_relay("tcp", port)
+        holder = self._reservations.get(("tcp", IPV6_LOOPBACK, port))
+        if holder and target and self._relays_tcp_loopback:
+            with suppress(OSError):  # for example, no descriptor is free; the port's other addresses still work
+                self._loopbacks["tcp", port] = TcpLoopbackRelay(holder, port, target)
+
+    def _close_relay(self, protocol: str, port: int) -> None:
+        if relay := self._loopbacks.pop((protocol, port), None):
+            relay.close()
 
     def try_reserve(self, protocol: str, addresses: Iterable[str], port: int) -> bool:
         try:
@@ -167,8 +180,8 @@ class HostPortReservations:
             holder = self._reservations.pop((protocol, address, port), None)
             if holder:
                 holder.close()
-            if address == WILDCARD_ADDRESSES[6] and (protocol, port) in self._loopbacks:
-                self._loopbacks.pop((protocol, port)).close()
+            if address in (WILDCARD_ADDRESSES[6], IPV6_LOOPBACK):
+                self._close_relay(protocol, port)
 
     def close(self) -> None:
         for loopback in self._loopbacks.values():

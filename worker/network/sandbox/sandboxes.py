@@ -72,6 +72,7 @@ class NetworkSandboxes:
                 if network := self.catalog.get(endpoint.network_id):
                     network.restore_endpoint(record.spec, endpoint)
             self.publisher.restore_reservations(record.ports)
+            self.publisher.retarget_relays(record.ports, self._forward_targets(record))
 
     def all(self) -> list[SandboxRecord]:
         return list(self._by_container.values())
