@@ -39,15 +39,18 @@ def remove_stack(
     timeout: int | None = None,
     prompt: bool = False,
     list_declared_volumes: Callable[[], list[str]] | None = None,
+    project_services: Sequence[str] | None = None,
 ) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist.
 
     `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
-    With `prompt`, the user has to confirm the deletion of the volumes.
+    With `prompt`, the user has to confirm the deletion of the volumes. A development node keeps what is not in `project_services`.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
-    if volumes and list_declared_volumes and not listed:
+    if project_services is not None:
+        body["ProjectServices"] = [*project_services]
+    if volumes and list_declared_volumes and (project_services is not None or not listed):
         body["DeclaredVolumes"] = list_declared_volumes()
     if scope:
         body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}

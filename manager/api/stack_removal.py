@@ -15,12 +15,13 @@ from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
 from manager.api.base import Endpoints
 from manager.stacks.former_sources import record_stack_removal
+from manager.stacks.orphans import describe_kept_orphans, find_kept_orphans
 from manager.stacks.project_directories import (
     describe_foreign_services,
     describe_removed_foreign_services,
     find_foreign_services,
 )
-from manager.stacks.service_removal import plan_service_removal
+from manager.stacks.service_removal import plan_service_removal, remove_anonymous_volumes
 from manager.stacks.teardown import (
     RemoveServices,
     describe_kept_volumes,
@@ -44,7 +45,8 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     - `volumes`, `anonymous_volumes`: also remove these from the nodes, except for those of `dependents`. For a whole stack,
       `volumes` stands for both.
     - `directory`: keep the services that were deployed from another directory, except for the compose keys in `declared`.
-    - `declared_volumes`: the full names of the compose file's own volumes, which count if the stack is already removed.
+    - `declared_volumes`: the full names of the compose file's own volumes, which count if their services are already removed.
+    - `project_services`: the compose file's service keys. Other services stay if their runtime policy keeps orphans.
     """
 
     services: list[str] | None = None
@@ -54,6 +56,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     directory: str = ""
     declared: list[str] = []
     declared_volumes: list[str] = []
+    project_services: list[str] | None = None
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
 
@@ -139,12 +142,22 @@ def _plan_removal(view: StoreView, stack: str, body: StackRemovalRequest, remove
         return changes, {"Steps": steps}
 
     foreign = find_foreign_services(view, stack, body.directory, body.declared) if body.directory else {}
+    orphans = []
+    if body.project_services is not None:
+        orphans = find_kept_orphans(view, stack, [*body.project_services, *foreign])
+    kept = [*foreign, *orphans]
+
     changes, steps = plan_stack_removal(
-        view, stack, volumes=body.volumes, keep=foreign, declared_volumes=body.declared_volumes, remove=remove
+        view, stack, volumes=body.volumes, keep=kept, declared_volumes=body.declared_volumes, remove=remove
     )
+    if orphans and body.volumes:
+        changes += remove_anonymous_volumes(view, stack, (step.name for step in steps if step.kind == "service"))
+
     notes = [describe_foreign_services(stack, foreign)] if foreign else []
+    if orphans:
+        notes.append(describe_kept_orphans(orphans))
     if body.directory:
-        notes += describe_removed_foreign_services(view, stack, body.directory, foreign)
+        notes += describe_removed_foreign_services(view, stack, body.directory, kept)
     if body.volumes:
         notes += describe_kept_volumes(view, stack)
     return changes, {"Steps": steps, "Notes": notes}

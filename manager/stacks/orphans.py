@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
+
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
@@ -19,16 +21,26 @@ def keep_orphaned_services(view: StoreView, prepared: PreparedDeployment) -> Pre
     if deployment.remove_orphans or deployment.only or deployment.origin is None:
         return prepared
 
-    defined = {key.lower() for key in (*deployment.project["services"], *deployment.inactive)}
-    services = filter(_stays_as_orphan, view.find(Service, "stack", prepared.name))
-    keys = (compose_service_key(service.spec.name, service.spec.labels) for service in services)
-    orphans = sorted(key for key in keys if key.lower() not in defined)
+    orphans = find_kept_orphans(view, prepared.name, [*deployment.project["services"], *deployment.inactive])
     if not orphans:
         return prepared
 
-    note = f"keeping services that are not in the compose file: {summarize_names(orphans)}; use --remove-orphans to remove them"
-    deployment = replace(deployment, inactive=[*deployment.inactive, *orphans], notes=[*deployment.notes, note])
+    notes = [*deployment.notes, describe_kept_orphans(orphans)]
+    deployment = replace(deployment, inactive=[*deployment.inactive, *orphans], notes=notes)
     return prepared._replace(deployment=deployment)
+
+
+def find_kept_orphans(view: StoreView, stack: str, defined_keys: Iterable[str]) -> list[str]:
+    """Return the compose keys of the services that stay although the compose file does not define them."""
+    defined = {key.lower() for key in defined_keys}
+    services = filter(_stays_as_orphan, view.find(Service, "stack", stack))
+    keys = (compose_service_key(service.spec.name, service.spec.labels) for service in services)
+    return sorted(key for key in keys if key.lower() not in defined)
+
+
+def describe_kept_orphans(keys: Collection[str]) -> str:
+    names = summarize_names(sorted(keys))
+    return f"keeping services that are not in the compose file: {names}; use --remove-orphans to remove them"
 
 
 def _stays_as_orphan(service: Service) -> bool:

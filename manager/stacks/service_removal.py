@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
@@ -39,10 +39,8 @@ def plan_service_removal(
     changes = remove(view, [deployed[name] for name in removed])
     steps = [DeployPlanStep(kind="service", name=name, action="remove") for name in removed]
 
-    for name in dict.fromkeys(names):
-        pattern = service_anonymous_volume_pattern(name)
-        if anonymous_volumes and not view.find(Volume, "name", pattern):
-            changes.append(PutObject(Volume(id=ids(), spec=VolumeSpec(name=pattern, labels={STACK_LABEL: stack}))))
+    if anonymous_volumes:
+        changes += remove_anonymous_volumes(view, stack, names, ids)
 
     if volumes:
         others = [
@@ -56,3 +54,13 @@ def plan_service_removal(
                 changes.append(change)
         steps += [step for step in stack_steps if step.kind == "volume" and step.name in mounted]
     return changes, steps
+
+
+def remove_anonymous_volumes(
+    view: StoreView, stack: str, names: Iterable[str], ids: Callable[[], str] = random_object_id
+) -> Iterator[Change]:
+    """Yield the requests to delete the anonymous volumes of the services with these full names."""
+    for name in dict.fromkeys(names):
+        pattern = service_anonymous_volume_pattern(name)
+        if not view.find(Volume, "name", pattern):
+            yield PutObject(Volume(id=ids(), spec=VolumeSpec(name=pattern, labels={STACK_LABEL: stack})))

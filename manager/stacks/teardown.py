@@ -59,7 +59,7 @@ def plan_stack_removal(
     """Return the changes and plan steps that remove a stack. Raises NotFound.
 
     `volumes` also removes its volumes from all nodes. `keep` lists the compose keys of services that stay, together with the stack's
-    record and everything that they need. `declared_volumes` are those of the client's compose file, for a stack that is
+    record and everything that they need. `declared_volumes` are those of the client's compose file, for services that are
     already removed.
     """
     kept = {cluster_service_name(name, key) for key in keep}
@@ -75,7 +75,7 @@ def plan_stack_removal(
 
     if volumes:
         leftovers = _leftover_volumes(view, name, declared_volumes)
-        for volume in (*_removable_volumes(view, name, services, kept), *leftovers):
+        for volume in (*_removable_volumes(view, name, services, kept, declared_volumes), *leftovers):
             changes += _request_volume_removal(view, volume, name, ids)
             steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
     if kept:
@@ -110,11 +110,14 @@ def _removable_resources(view: StoreView, stack: str, kept: Collection[str]) -> 
                 yield kind, resource
 
 
-def _removable_volumes(view: StoreView, stack: str, removed: list[Service], kept: Collection[str]) -> list[str]:
+def _removable_volumes(
+    view: StoreView, stack: str, removed: list[Service], kept: Collection[str], declared: Collection[str]
+) -> list[str]:
     """Return the stack's volumes that nothing references without the `removed` services."""
     owned = _owned_volumes(view, stack)
     if kept:  # a volume that no service mounts may belong to the project that stays
-        owned &= {volume for service in removed for volume in mounted_volume_names(view, service)}
+        mounted = {volume for service in removed for volume in mounted_volume_names(view, service)}
+        owned &= {*mounted, *declared}
     return [volume for volume in sorted(owned) if not _remaining_references(view, volume, stack, kept)]
 
 

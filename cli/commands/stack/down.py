@@ -19,11 +19,13 @@ from cli.show.prompt import is_interactive
 from cli.stack.announce import announce_target
 from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
+from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
 from cli.stack.target import confirm_origin, confirm_remote_target
 from cli.stack.teardown import remove_stack, remove_with_dependents
 from cli.stack.variables import load_stack_project, with_stored_variables
 from common.compose.names import StackContext, is_external_resource
+from common.composefile.pre_start import pre_start_job_names
 from common.errors import ShoalError
 
 if TYPE_CHECKING:
@@ -59,7 +61,7 @@ def down(
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
-    only the named services use.
+    only the named services use. On a development node, services that are not in the compose file stay.
 
     On a terminal, asks first if the node is remote and not for development, unless you pass --yes or --context. -v asks before it
     deletes a remote cluster's volumes, unless you pass --yes.
@@ -90,6 +92,7 @@ def down(
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     list_volumes = partial(_list_declared_volumes, session, options, name)
+    keeps_orphans = files is not None and not remove_orphans and DeployTargetNode(session.client).is_development
     try:
         remove_stack(
             session.client,
@@ -99,6 +102,7 @@ def down(
             timeout=timeout,
             prompt=prompt,
             list_declared_volumes=list_volumes,
+            project_services=_list_project_services(loader) if keeps_orphans else None,
         )
     except ApiError as error:
         if error.status != 404:
@@ -125,6 +129,15 @@ def _confirm_removal(
         compose = loader.preview()
     subject = f"{', '.join(names)} of stack {stack}" if names else f"stack {stack}"
     confirm_remote_target(session, f"removes {subject}", compose, yes=yes)
+
+
+def _list_project_services(loader: ProjectLoader) -> list[str]:
+    """Return the keys of the services in all profiles. Those of included files are missing if the project is invalid."""
+    keys = loader.read_service_names()
+    with suppress(CliError, ShoalError):
+        for key, service in loader.preview()["services"].items():
+            keys |= {key, *pre_start_job_names(key, service)}
+    return sorted(map(str, keys))
 
 
 def _list_declared_volumes(session: CliSession, options: ComposeProjectOptions, stack: str) -> list[str]:

@@ -31,7 +31,6 @@ KNOWN_DIFFERENCES = {
     "running after a boot": Difference(
         ["shop/db", "shop/mail"], ["shop/db"], "stays stopped at boot, even with `restart: always`"
     ),
-    "running after down": Difference(["shop/db", "shop/mail"], [], "`down` also removes orphans"),
 }
 
 
@@ -63,4 +62,5 @@ def test_development_workflows_match_compose(tmp_path: Path) -> None:
         "data after a boot": "rows",
         "page after the crash": "",
         "code that tests run": "exit 1",
+        "running after down": ["shop/db", "shop/mail"],
     }
