@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.errors import ApiError, CliError
-from cli.compose.find import ComposeProjectOptions, ProjectLoader
+from cli.compose.find import ComposeProjectOptions, ProjectFiles, ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -92,7 +92,6 @@ def down(
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     list_volumes = partial(_list_declared_volumes, session, options, name)
-    keeps_orphans = files is not None and not remove_orphans and DeployTargetNode(session.client).is_development
     try:
         remove_stack(
             session.client,
@@ -102,7 +101,7 @@ def down(
             timeout=timeout,
             prompt=prompt,
             list_declared_volumes=list_volumes,
-            project_services=_list_project_services(loader) if keeps_orphans else None,
+            project_services=_list_project_services(session, loader, files, remove_orphans=remove_orphans),
         )
     except ApiError as error:
         if error.status != 404:
@@ -131,8 +130,16 @@ def _confirm_removal(
     confirm_remote_target(session, f"removes {subject}", compose, yes=yes)
 
 
-def _list_project_services(loader: ProjectLoader) -> list[str]:
-    """Return the keys of the services in all profiles. Those of included files are missing if the project is invalid."""
+def _list_project_services(
+    session: CliSession, loader: ProjectLoader, files: ProjectFiles | None, *, remove_orphans: bool
+) -> list[str] | None:
+    """Return the keys of the services in all profiles, or None if orphans are removed too.
+
+    The services of included files are missing if the project is invalid, so they stay.
+    """
+    if files is None or remove_orphans or not DeployTargetNode(session.client).is_development:
+        return None
+
     keys = loader.read_service_names()
     with suppress(CliError, ShoalError):
         for key, service in loader.preview()["services"].items():
