@@ -218,6 +218,5 @@ def test_slow_lookups_run_concurrently_and_are_reported(
     prepared = image_sources.prepare_project_images(cluster.node, project, Lines(names), BuildFlags())
 
     assert [*prepared.built] == ["web"]
-    waiting, *statuses = capsys.readouterr().err.splitlines()
+    [waiting] = capsys.readouterr().err.splitlines()
     assert all(text in waiting for text in ("Waiting for the registry", names["web"], names["api"], "--build"))
-    assert sorted(status.split()[0] for status in statuses) == ["api", "worker"]
