@@ -19,6 +19,12 @@ settings.configure(
     MIDDLEWARE=["django.middleware.csrf.CsrfViewMiddleware"],
     MEDIA_ROOT="/srv/media",
     MEDIA_URL="/media/",
+    LOGGING={  # without DEBUG, Django would only email the traceback of a failed request
+        "version": 1,
+        "disable_existing_loggers": False,
+        "handlers": {"stderr": {"class": "logging.StreamHandler", "level": "ERROR"}},
+        "root": {"handlers": ["stderr"]},
+    },
     DATABASES={
         "default": {
             "ENGINE": "django.db.backends.postgresql",
