@@ -31,7 +31,7 @@ _ALWAYS_OPENED = ("stacks", "volumes")  # of other kinds of objects, each pass o
 def lab_browser(site: Site) -> Iterator[Browser]:
     """Run Chromium on the lab's bridge, where `shoal dashboard` listens."""
     assert (REPO / "dashboard/dist/index.html").exists(), "the dashboard is not built: run `make dashboard`"
-    program = shutil.which("chromium")
+    program = shutil.which("chromium-headless-shell") or shutil.which("chromium")  # the shell needs far less CPU
     assert program, "Chromium is missing: run `packaging/setup browser`"
     with _executable_script(f'exec {shlex.join(site.outside(program))} "$@"') as script, chromium(script) as browser:
         yield browser

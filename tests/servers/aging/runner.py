@@ -4,6 +4,7 @@ import random
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from tempfile import mkdtemp
@@ -15,12 +16,15 @@ from tests.databases.life.site import log, retry
 from tests.servers.aging import procedures, server_procedures  # noqa: F401 (they fill PROCEDURES)
 from tests.servers.aging.commands import check_read_only_commands
 from tests.servers.aging.dashboard import check_dashboard, lab_browser
-from tests.servers.aging.procedure import PROCEDURES
+from tests.servers.aging.procedure import PROCEDURES, Procedure
 from tests.servers.aging.site import MAX_SERVERS, CheckFailed, History, Site, lab_site
 from tests.servers.aging.visitor import Visitor
 
 _TRACEBACK = re.compile(r"Traceback \(most recent call last\)")
 _EXCERPT_LENGTH = 4000  # characters
+_CLUSTER_SIZES = (1, 2, 3, 3, 2)  # servers in each phase; the phases repeat
+_PHASE_LENGTH = 6  # steps
+_FIRST_RUN_FACTOR = 5  # multiplies the weight of a procedure that has not run yet
 
 
 class Step(NamedTuple):
@@ -34,10 +38,21 @@ class Step(NamedTuple):
 def generate_steps(seed: int, count: int, history: History) -> Iterator[Step]:
     """Choose each step once the previous one has updated `history`."""
     generator = random.Random(seed)
-    for _ in range(count):
-        applicable = [procedure for procedure in PROCEDURES.values() if procedure.is_applicable(history)]
-        [chosen] = generator.choices(applicable, [procedure.weight for procedure in applicable])
-        yield Step(chosen.name, generator.randrange(MAX_SERVERS))
+    for index in range(count):
+        size = _CLUSTER_SIZES[index // _PHASE_LENGTH % len(_CLUSTER_SIZES)]
+        if history.server_count < size:
+            name = "add_server"
+        elif history.server_count > size:
+            name = "remove_server"
+        else:
+            name = _choose_procedure(generator, history).name
+        yield Step(name, generator.randrange(MAX_SERVERS))
+
+
+def _choose_procedure(generator: random.Random, history: History) -> Procedure:
+    applicable = [procedure for procedure in PROCEDURES.values() if procedure.is_applicable(history)]
+    weights = [each.weight * (1 if history.has_done(each.name) else _FIRST_RUN_FACTOR) for each in applicable]
+    return generator.choices(applicable, weights)[0]
 
 
 def parse_steps(text: str) -> list[Step]:
@@ -87,8 +102,10 @@ class AgingRunner:
         turn = len(self._steps)
         managers = retry(self.site.managers)
         manager = managers[turn % len(managers)]
-        self._checked["commands"] += check_read_only_commands(self.site, manager, turn)
-        self._checked["dashboard pages"] += check_dashboard(self.site, self.browser, manager, turn)
+        with ThreadPoolExecutor() as executor:
+            commands = executor.submit(check_read_only_commands, self.site, manager, turn)
+            self._checked["dashboard pages"] += check_dashboard(self.site, self.browser, manager, turn)
+            self._checked["commands"] += commands.result()
         self.check_daemon_logs()
 
     def check_daemon_logs(self) -> None:

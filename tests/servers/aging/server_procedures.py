@@ -1,4 +1,4 @@
-"""Follows the guides' procedures for servers. The cluster grows to three servers, shrinks to one, and grows again."""
+"""Follows the guides' procedures for servers. The runner decides when to add or remove one, so those two have no weight."""
 
 import time
 from datetime import datetime
@@ -82,8 +82,6 @@ def _acknowledge_losses(site: Site) -> None:
 def _set_members(site: Site, members: list[Host]) -> None:
     site.set_members(members)
     site.history.manager_count = len(retry(site.managers))
-    if len(members) in (1, MAX_SERVERS):
-        site.history.is_growing = len(members) == 1
 
 
 def _add_server(site: Site, host: Host) -> None:
@@ -91,14 +89,14 @@ def _add_server(site: Site, host: Host) -> None:
     _set_members(site, [*site.members, host])
 
 
-@procedure(when=lambda history: history.is_growing, weight=14)
+@procedure(when=lambda history: history.server_count < MAX_SERVERS, weight=0)
 def add_server(site: Site, _: Visitor, choice: int) -> None:
     """Add a new server, or one that was removed earlier and still has its data."""
     spare = [host for host in site.servers.hosts if host not in site.members]
     _add_server(site, spare[choice % len(spare)])
 
 
-@procedure(when=lambda history: not history.is_growing, weight=5)
+@procedure(when=_has_several_servers, weight=0)
 def remove_server(site: Site, _: Visitor, choice: int) -> None:
     host = _select_server(site, choice)
     if site.managers() == [host]:  # the only manager cannot leave
@@ -129,7 +127,7 @@ def lose_server(site: Site, visitor: Visitor, _: int) -> None:
     _acknowledge_losses(site)
 
 
-@procedure(when=_can_fail_over, weight=2)
+@procedure(when=_can_fail_over, weight=5)
 def replace_failed_manager(site: Site, visitor: Visitor, _: int) -> None:
     failed = _cut_power_of_primary(site, visitor)
     site.run(f"shoal cluster remove --force {site.servers.address(failed)}")
@@ -140,7 +138,7 @@ def replace_failed_manager(site: Site, visitor: Visitor, _: int) -> None:
     _acknowledge_losses(site)
 
 
-@procedure(when=partial(_has_two_servers, managers=1), weight=5)
+@procedure(when=partial(_has_two_servers, managers=1), weight=10)
 def lose_worker(site: Site, visitor: Visitor, _: int) -> None:
     [manager] = site.managers()
     [worker] = [host for host in site.members if host is not manager]
@@ -156,7 +154,7 @@ def lose_worker(site: Site, visitor: Visitor, _: int) -> None:
     _acknowledge_losses(site)
 
 
-@procedure(when=partial(_has_two_servers, managers=2), weight=5)
+@procedure(when=partial(_has_two_servers, managers=2), weight=10)
 def take_over(site: Site, visitor: Visitor, choice: int) -> None:
     lost = _select_server(site, choice)
     [survivor] = [host for host in site.members if host is not lost]

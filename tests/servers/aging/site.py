@@ -47,7 +47,6 @@ class History:
     counts: Counter[str] = field(default_factory=Counter)  # by procedure
     server_count: int = 0
     manager_count: int = 1
-    is_growing: bool = True
     last_deploy: str = ""  # the procedure that last deployed the gallery
     is_database_replicated: bool = False
 
