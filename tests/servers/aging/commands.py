@@ -6,6 +6,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from string import Formatter
 
 from examples.lab.host import Host
@@ -14,6 +15,7 @@ from tests.harness import warm
 from tests.servers.aging.site import CheckFailed, Site
 
 COMMAND_TIMEOUT = 60  # seconds, on an idle machine
+CONCURRENT_COMMANDS = 3  # they mostly wait for the cluster
 INTERNAL_ERROR = re.compile(r"internal error|Traceback \(most recent call last\)")
 
 # `{kind}` stands for one object of that kind, a different one in each pass, and `{kinds}` for all of them.
@@ -184,10 +186,13 @@ def check_read_only_commands(site: Site, manager: Host, turn: int) -> int:
 
     objects = list_objects()
     commands = [*_expand_commands(objects, turn)]
+    with ThreadPoolExecutor(CONCURRENT_COMMANDS) as executor:
+        results = {command: executor.submit(_run, site, manager, command) for command in commands}
+
     failures = {}
-    for command in commands:
+    for command, result in results.items():
         try:
-            _run(site, manager, command)
+            result.result()
         except CheckFailed as error:
             failures[command] = str(error)
 

@@ -9,21 +9,44 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from playwright.sync_api import Browser, Page, Request, Response
+from playwright.sync_api import Browser, Page, Response
 
 from examples.lab.host import REPO, Host
+from examples.lab.processes import load_factor
 from tests.dashboard.browser import checked_pages, chromium
 from tests.harness import warm
-from tests.harness.wait import until
 from tests.servers.aging.commands import cli_command, cli_environment
 from tests.servers.aging.site import CheckFailed, Site
 
 PAGE_TIMEOUT = 30  # seconds, on an idle machine
-_IS_LOADED = """hash => location.hash == hash
-    && !!document.querySelector("main h1")
-    && !document.querySelector("main [aria-busy=true]")"""
-_NEXT_FRAME = "() => new Promise(resolve => requestAnimationFrame(() => setTimeout(resolve)))"
-_LIST_LINKS = """() => [...document.querySelectorAll("main a[href^='#/']")].map(link => link.getAttribute("href"))"""
+# A transparent page is laid out, but not painted, which saves CPU.
+_PREPARE_PAGE = """() => {
+    document.documentElement.style.opacity = 0
+    window.unanswered = new Set()
+    const send = window.fetch
+    window.fetch = (...request) => {
+        const response = send(...request)
+        unanswered.add(response)
+        return response.finally(() => unanswered.delete(response))
+    }
+}"""
+# This waits inside the page, because polling through Playwright costs more than the page does. It returns null on a timeout.
+_LOAD_PAGE = """([address, timeout]) => {
+    const sleep = milliseconds => new Promise(resolve => setTimeout(resolve, milliseconds, null))
+    const nextFrame = () => new Promise(resolve => requestAnimationFrame(() => setTimeout(resolve)))
+    const isRendered = () => document.querySelector("main h1") && !document.querySelector("main [aria-busy=true]")
+    const load = async () => {
+        location.hash = address
+        await nextFrame()
+        while (unanswered.size || location.hash != address || !isRendered()) {
+            await Promise.allSettled([...unanswered, sleep(50)])
+            await nextFrame()
+        }
+        const links = [...document.querySelectorAll("main a[href^='#/']")].map(link => link.getAttribute("href"))
+        return {text: document.querySelector("main").innerText, links}
+    }
+    return Promise.race([load(), sleep(timeout * 1000)])
+}"""
 _ALWAYS_OPENED = ("stacks", "volumes")  # of other kinds of objects, each pass opens one
 
 
@@ -81,29 +104,21 @@ class _PageLoader:
     def __init__(self, page: Page) -> None:
         self.errors: list[str] = []
         self._page = page
-        self._unanswered: set[Request] = set()
-        page.on("request", lambda request: self._unanswered.add(request))
-        page.on("requestfailed", lambda request: self._unanswered.discard(request))
         page.on("response", self._record_response)
+        page.evaluate(_PREPARE_PAGE)
 
     def _record_response(self, response: Response) -> None:
-        self._unanswered.discard(response.request)
         if response.status == 500:
             self.errors.append(f"{response.request.method} {response.url} returned 500")
 
     def load(self, address: str) -> list[str]:
         """Open a page, wait for the responses to its requests, and return its links."""
-        self._page.evaluate("hash => { location.hash = hash }", address)
-        until(lambda: self._is_loaded(address), f"{address} has loaded", timeout=PAGE_TIMEOUT)
-
-        text = self._page.locator("main").inner_text()
-        if "internal error" in text:
-            self.errors.append(f"{address} shows:\n{text}")
-        return self._page.evaluate(_LIST_LINKS)
-
-    def _is_loaded(self, address: str) -> bool:
-        self._page.evaluate(_NEXT_FRAME)
-        return bool(self._page.evaluate(_IS_LOADED, address)) and not self._unanswered
+        content = self._page.evaluate(_LOAD_PAGE, [address, PAGE_TIMEOUT * load_factor()])
+        if content is None:
+            raise CheckFailed(f"{address} does not finish loading")
+        if "internal error" in content["text"]:
+            self.errors.append(f"{address} shows:\n{content['text']}")
+        return content["links"]
 
 
 def check_dashboard(site: Site, browser: Browser, manager: Host, turn: int) -> int:

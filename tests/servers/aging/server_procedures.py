@@ -44,6 +44,10 @@ def _wait_until_ready(site: Site) -> None:
     retry(require_ready)
 
 
+def _has_down_node(site: Site) -> bool:
+    return any(node["Status"]["State"] == "down" for node in retry(partial(site.call, "/nodes")))
+
+
 def _gallery_volumes(site: Site) -> list[dict[str, Any]]:
     return [volume for volume in site.volumes() if any(name.startswith("gallery_") for name in volume["Services"])]
 
@@ -147,6 +151,7 @@ def lose_worker(site: Site, visitor: Visitor, _: int) -> None:
     else:
         _wait_for_replicas(site)
         worker.kill()
+        until(lambda: _has_down_node(site), f"{worker.name} is down", timeout=FAILOVER_TIMEOUT, every=2)
     until(lambda: visitor.try_upload(manager), "the manager serves alone", timeout=FAILOVER_TIMEOUT, every=2)
 
     site.servers.boot(worker)
