@@ -166,10 +166,12 @@ def test_one_off_command_has_the_configuration_of_its_service(shop: Project) -> 
     shop.output("exec", "web", "sh", "-c", "echo stored >/data/file")
     history = shop.output("stack", "history", "--format", "{{.Number}}")
     script = "echo $WORD $EXTRA; cat /run/secrets/key /data/file -; nslookup db. >/dev/null && echo found >&2; exit 5"
-    result = shop.run(
+    code, output, errors = shop.run(
         "compose", "run", "--rm", "--no-deps", "-e", "EXTRA=x", "web", "sh", "-c", script, stdin="input\n"
     )
-    assert result == (5, "hello x\nsecret\nstored\ninput\n", "found\n")
+    target, _, command_errors = errors.partition("\n")
+    assert target.startswith("Stack shop on context alice")
+    assert (code, output, command_errors) == (5, "hello x\nsecret\nstored\ninput\n", "found\n")
     assert service_names(shop) == {"shop_web", "shop_db"}
     assert shop.output("stack", "history", "--format", "{{.Number}}") == history
 
