@@ -86,9 +86,8 @@ def enable_gitops_sync(
         sealed = stack.credentials
     with_previous_polling = replace(source, every=previous.every, timeout=previous.timeout, secret=previous.secret)
     is_only_polling = source != previous and with_previous_polling == previous
-    commit = (
-        stack.commit if is_only_polling and not credentials else ""
-    )  # deploying it again would undo `up` or a rollback
+    # Deploying the commit again would undo `up` or a rollback.
+    commit = stack.commit if is_only_polling and not credentials else ""
     return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
 
 
