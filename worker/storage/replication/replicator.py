@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure, run_with_restarts
-from common.aio.timeouts import sleep_aligned, wait_event
+from common.aio.timeouts import wait_event
 from common.api.metrics import MetricsPage
 from common.errors import Conflict, ShoalError, Unavailable
 from common.model import Task, VolumePlacement, VolumePlacementSpec, VolumeState
@@ -110,6 +110,7 @@ class VolumeReplicator:
         self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}  # by ID
         self._reconcile_needed = asyncio.Event()
+        self._has_replicated_volumes = asyncio.Event()  # whose primary is this node
         self._placements_changed: RecurringEvent[None] = RecurringEvent()
         self._primaries = defaultdict[str, PrimaryVolumeState](PrimaryVolumeState)  # by volume name
         self._runs_periodic_syncs = True
@@ -142,6 +143,10 @@ class VolumeReplicator:
         )
         if self._runs_periodic_syncs:  # otherwise the last syncs before a shutdown may be using them
             self._workspaces.retain({name for name, placement in own.items() if placement.move_target})
+        if any(map(self._has_replicas, own)):
+            self._has_replicated_volumes.set()
+        else:
+            self._has_replicated_volumes.clear()
         self.replica_readers.interrupt_unless(self._can_lock_replica)
         self._reconcile_needed.set()
         self._placements_changed.fire(None)
@@ -682,12 +687,10 @@ class VolumeReplicator:
     async def _poll_caches(self) -> None:
         """Stop tracking the volumes that are no longer replicated from this node, and remove shadows that only take up space."""
         while True:
-            if any(map(self._has_replicas, self._primaries)):
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(_CACHE_POLL_INTERVAL):
-                        await wait_for_low_space(self._volumes.replicas_dir.parent)
-            else:
-                await sleep_aligned(_CACHE_POLL_INTERVAL)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_CACHE_POLL_INTERVAL):
+                    await self._has_replicated_volumes.wait()
+                    await wait_for_low_space(self._volumes.replicas_dir.parent)
             for name in {*self._primaries, *self._volumes.epoch_records()}:
                 if not self._locks[name].locked():
                     async with self._locks[name]:
