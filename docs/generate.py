@@ -35,12 +35,12 @@ labels = ["zone=a", "disk=ssd"]
 You can pass each setting of `shoald` as a flag, as an environment variable or in the configuration file. A flag overrides the
 environment, and the environment overrides the file.
 
-| flag | environment | file |
-|---|---|---|
-| `--log-level debug` | `SHOAL_LOG_LEVEL=debug` | `log-level = "debug"` |
-| `--labels zone=a --labels disk=ssd` | `SHOAL_LABELS=zone=a,disk=ssd` | `labels = ["zone=a", "disk=ssd"]` |
+```bash
+shoald --log-level debug --labels zone=a --labels disk=ssd
+SHOAL_LOG_LEVEL=debug SHOAL_LABELS=zone=a,disk=ssd shoald
+```
 
-The configuration file is `/etc/shoal/shoald.toml`. `--config FILE` or `SHOAL_CONFIG_FILE` selects another one.
+`--config FILE` or `SHOAL_CONFIG_FILE` selects another file.
 
 `shoald --check` validates the settings, checks that the required programs are installed, and exits with code 1 if it finds a problem.
 `shoald --version` prints the version, and `shoald --help` lists the settings.
