@@ -26,6 +26,10 @@ def image_api_path(name: str, action: str = "") -> str:
     return _build_path("images", name, action, b"/:@")
 
 
+def stack_api_path(name: str, action: str = "") -> str:
+    return CLUSTER_PATH + object_path("stacks", name, action)
+
+
 def with_query(path: str, query: Mapping[str, Any]) -> str:
     """Append a query string to `path`.
 

@@ -12,13 +12,14 @@ from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.errors import ApiError
+from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
 from cli.names.older_managers import is_older_manager_error
 from cli.stack.build_inputs import BuildInputs
 from cli.stack.deployed_images import Image, find_release_time, read_deployed_image
 from cli.stack.images import target_image_name
 from cli.stack.node import DeployTargetNode
-from cli.stack.request import deploying_user, stack_api_path
+from cli.stack.request import deploying_user
 
 if TYPE_CHECKING:
     from common.responses.builds import ImageBuildJson, ImageBuildsJson

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.stack.request import stack_api_path
+from cli.api.urls import stack_api_path
 from common.compose.images import code_input_key
 
 if TYPE_CHECKING:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
+from cli.api.urls import stack_api_path
 from cli.escape import escape_control_chars
 from cli.service.health import Service, read_failed_task, read_update_reason
 from cli.stack.monitor import DeployFailed, ServiceFailure
 from cli.stack.progress import read_progress
-from cli.stack.request import stack_api_path
 from cli.stack.task_logs import read_log_tail
 from common.reasons import VOLUME_WAITS, Reason
 

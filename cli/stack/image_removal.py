@@ -10,7 +10,6 @@ from cli.api.urls import image_api_path
 from cli.compose.find import ComposeProjectOptions
 from cli.escape import echo
 from cli.names.services import compose_service_name
-from cli.stack.images import target_image_name
 from cli.stack.node import DeployTargetNode
 from cli.stack.variables import load_stack_project
 from common.compose.names import STACK_LABEL
@@ -22,7 +21,10 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
 
     With `only_unnamed`, include only the services that have `build` but no `image`.
     """
-    project, node = load_stack_project(client, options), DeployTargetNode(client)
+    from cli.stack.images import target_image_name  # imports the build client, which a plain `down` does not need
+
+    project = load_stack_project(client, options)
+    node = DeployTargetNode(client)
     tags = {
         name: target_image_name(node, project, name) if service.get("build") else str(service["image"])
         for name, service in project.compose["services"].items()

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
+from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
-from cli.stack.request import stack_api_path
 from common.compose.variables import DOTENV, StoredVariables, split_variable_key, variables_of_file
 from common.composefile.env_files import EnvFile, find_env_files
 from common.errors import InvalidArgument

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.node_info import is_development_node
-from cli.api.urls import CLUSTER_PATH, object_path, with_query
+from cli.api.urls import stack_api_path, with_query
 from common.composefile.bind_mounts import first_relative_bind_source, project_bind_sources
 from common.composefile.load import MergedComposeFiles
 from common.composefile.normalize import LocalNode
@@ -36,7 +36,7 @@ class DeployTargetNode:
         """Return the stack as it was before this deployment, or {} if it is new."""
         if stack not in self._summaries:
             try:
-                summary: StackSummaryJson = self.client.get(CLUSTER_PATH + object_path("stacks", stack), summary=1)
+                summary: StackSummaryJson = self.client.get(stack_api_path(stack), summary=1)
                 self._summaries[stack] = summary
             except ApiError as error:
                 if error.status >= 500:  # the stack may exist
@@ -144,7 +144,7 @@ def _mounts_project_paths(compose: MergedComposeFiles) -> bool:
 
 
 def _deployed_paths_target(stack: str) -> str:
-    return "/shoal/v1/cluster" + object_path("stacks", stack, "paths")
+    return stack_api_path(stack, "paths")
 
 
 def _find_stamped_file(compose: MergedComposeFiles) -> str:

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
+from cli.api.urls import stack_api_path
 from cli.names.older_managers import is_older_manager_error, stop_one_by_one
 from cli.names.services import Service, compose_service_name
-from cli.stack.request import stack_api_path
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan

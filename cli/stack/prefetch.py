@@ -5,11 +5,10 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, suppress
 
 from cli.api.errors import CliError
-from cli.api.urls import with_query
+from cli.api.urls import stack_api_path, with_query
 from cli.compose.find import ProjectLoader
 from cli.stack.backup_notes import list_backup_requests
 from cli.stack.node import DeployTargetNode
-from cli.stack.request import stack_api_path
 from cli.stack.variables import stored_values_path
 from common.errors import InvalidArgument
 

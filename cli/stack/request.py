@@ -10,7 +10,7 @@ from socket import gethostname
 from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path, with_query
+from cli.api.urls import stack_api_path, with_query
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import stack_auth_headers
@@ -38,10 +38,6 @@ if TYPE_CHECKING:
 
 STACKS_PATH = "/shoal/v1/cluster/stacks"
 DeploymentBody = dict[str, Any]  # JSON form of a Deployment
-
-
-def stack_api_path(name: str, action: str = "") -> str:
-    return "/shoal/v1/cluster" + object_path("stacks", name, action)
 
 
 def deploying_user() -> str:

@@ -6,12 +6,12 @@ from cli.compose.find import ComposeProject
 from cli.names.actions import request_start
 from cli.names.services import Service
 from cli.stack.database_ports import confirm_new_database_ports
+from cli.stack.deploy_checks import confirm_project_origin
 from cli.stack.existing_images import ChosenImages
 from cli.stack.node import DeployTargetNode
 from cli.stack.plan import print_plan_notes
 from cli.stack.request import build_deployment, send_deployment
 from cli.stack.shared_images import find_required_builders, normalize_image_name
-from cli.stack.target import confirm_project_origin
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 

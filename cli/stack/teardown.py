@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import object_path
+from cli.api.urls import object_path, stack_api_path
 from cli.escape import escape_control_chars
 from cli.names.dependencies import find_dependents
 from cli.names.older_managers import is_older_manager_error
@@ -17,7 +17,6 @@ from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.older_teardown import remove_step_by_step
 from cli.stack.plan import print_plan_notes
-from cli.stack.request import stack_api_path
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.compose.service_names import display_service_name, is_pre_start_job
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.errors import CliError
-from cli.api.urls import with_query
+from cli.api.urls import stack_api_path, with_query
 from cli.commands.stack.up import wait_for_stack
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import expand_entries, read_entries_to_import
@@ -25,7 +25,7 @@ from cli.stack.announce import announce_remote_target, announce_target
 from cli.stack.import_target import find_import_target, is_stored_as_project_variables
 from cli.stack.plan import format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
-from cli.stack.request import STACKS_PATH, deploying_user, stack_api_path
+from cli.stack.request import STACKS_PATH, deploying_user
 from cli.stack.selection import select_stack
 from cli.stack.status import warn_about_unreachable_services
 from cli.stack.variables import require_stored_variables, stored_values_path

@@ -9,6 +9,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
+from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import stack_name
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
@@ -19,7 +20,6 @@ from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.stack.announce import announce_remote_target
-from cli.stack.request import stack_api_path
 from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
 

@@ -8,6 +8,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
+from cli.api.urls import stack_api_path
 from cli.commands.stack.revisions import require_revisions
 from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
 from cli.flags.command import ShoalCommand
@@ -20,7 +21,6 @@ from cli.show.listing import ColumnsOf, print_list
 from cli.show.revision_source import abbreviate_source
 from cli.show.units import format_timestamp_age
 from cli.stack.arguments import stack_argument
-from cli.stack.request import stack_api_path
 
 if TYPE_CHECKING:
     from common.responses.builds import BuildJson, BuildListJson, BuildLogJson

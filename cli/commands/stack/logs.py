@@ -11,7 +11,7 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
+from cli.api.urls import object_path, stack_api_path
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
@@ -19,7 +19,6 @@ from cli.session import CliSession
 from cli.show.logs import stream_logs
 from cli.stack.arguments import stack_argument
 from cli.stack.logs import ComposeLogPrefixer
-from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 

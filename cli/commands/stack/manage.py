@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
+from cli.api.urls import object_path, stack_api_path
 from cli.commands.service.ls import print_services
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, list_format_option, quiet_option, task_list_options
@@ -19,7 +19,6 @@ from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
 from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument, stack_name_option
-from cli.stack.request import stack_api_path
 from common.compose.names import STACK_LABEL
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import click
 import yaml
 
 from cli.api.errors import CliError
-from cli.api.urls import with_query
+from cli.api.urls import stack_api_path, with_query
 from cli.commands.stack.up import wait_for_stack
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
@@ -25,7 +25,7 @@ from cli.stack.current import require_current_project
 from cli.stack.options import project_options
 from cli.stack.plan import format_deploy_plan, print_plan_notes
 from cli.stack.plan_masking import mask_plan_values, show_values_option
-from cli.stack.request import deploying_user, stack_api_path
+from cli.stack.request import deploying_user
 from cli.stack.selection import select_stack
 from cli.stack.status import warn_about_unreachable_services
 from cli.stack.variables import fetch_stored_variables

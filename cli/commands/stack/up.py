@@ -32,6 +32,7 @@ from cli.stack.compose_import import (
     has_active_import,
 )
 from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
+from cli.stack.deploy_checks import confirm_project_origin, load_and_announce_project
 from cli.stack.failure_report import format_failure_report
 from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
@@ -51,7 +52,6 @@ from cli.stack.prepare import build_images_and_deployment
 from cli.stack.server_env import ServerEnvFiles
 from cli.stack.source import read_checkout_source
 from cli.stack.status import report_release, warn_once_started
-from cli.stack.target import confirm_project_origin, load_and_announce_project
 from cli.stack.teardown import remove_stack
 from cli.stack.up_flags import (
     PULL_POLICIES,

@@ -267,7 +267,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "clone silently drops variables": (
         "checkouts-agree",
         "other checkouts",
-        ("cli.stack.target.confirm_differences", lambda *_, **__: None),
+        ("cli.stack.deploy_checks.confirm_differences", lambda *_, **__: None),
     ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from cli.stack.request import stack_api_path
+from cli.api.urls import stack_api_path
 from examples.lab.hosts import Host
 from tests.harness.lab import ClusterLab, call_host_api, service_containers
 

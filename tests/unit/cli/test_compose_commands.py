@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from cli.api.urls import stack_api_path
 from cli.commands.compose import images
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.main import run_command_line
@@ -17,7 +18,6 @@ from cli.show.status_area import StatusLines
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE, should_use_color
 from cli.stack import teardown
 from cli.stack.build_config import plan_builds
-from cli.stack.request import stack_api_path
 from cli.stack.up_flags import override_pull_policy
 from common.compose.names import STACK_LABEL
 from tests.unit.cli.fake import FakeDaemon, chunked_response, fake_daemon, json_response
@@ -89,6 +89,12 @@ def test_project_directory_provides_the_name_and_variables(tmp_path: Path) -> No
 def test_up_does_not_import_the_model() -> None:
     """The model and msgspec would take a third of the command's time."""
     program = "import sys, cli.commands.stack.up; sys.exit('msgspec' in sys.modules)"
+    subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
+
+
+def test_down_does_not_import_the_code_that_deploys() -> None:
+    """It would take a fifth of the command's startup time."""
+    program = "import sys, cli.commands.stack.down; sys.exit('cli.stack.request' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
 
 
