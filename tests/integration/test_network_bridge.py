@@ -13,6 +13,7 @@ from tests.harness.machine import run, run_in_netns
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in
 from tests.harness.networks import address, address6, network_testbed, spec_with_subnet, tcp
 from worker.network.base import NetworkSandbox, PortMapping
+from worker.network.kernel.conntrack import count_conntrack_flows
 
 
 async def test_containers_reach_each_other_the_host_and_the_outside() -> None:
@@ -134,13 +135,18 @@ async def test_udp_ports() -> None:
         socket_in(node.host.inside, ":::5353", udp=True, version=6).close()
 
 
-async def test_udp_flows_that_predate_the_port_mapping_are_delivered() -> None:
+@pytest.mark.parametrize("other_flows", [0, 500], ids=["one dump", "filtered dumps"])
+async def test_udp_flows_that_predate_the_port_mapping_are_delivered(other_flows: int) -> None:
     """A continuous sender has one conntrack flow, which the kernel keeps routing like its first datagram."""
     async with network_testbed() as node:
         await node.networks.create(NetworkSpec(name="six", enable_ipv6=True))
         host = node.host
         routes = ((host.outside, host.address), (host.outside, host.address6), (host.inside, "127.0.0.1"))
         clients = [socket_in(path, udp=True, version=6 if ":" in destination else 4) for path, destination in routes]
+        with socket_in(host.outside, udp=True) as other:
+            for index in range(other_flows):
+                other.sendto(b"", (host.address, 20000 + index))
+        assert run_in_netns(host.inside, count_conntrack_flows) >= other_flows
 
         def send() -> None:
             for client, (_, destination) in zip(clients, routes, strict=True):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
@@ -38,6 +38,7 @@ _HEADER = struct.Struct(">BBH")
 _FILTER = 25  # CTA_FILTER; kernels before 5.8 ignore it and dump all flows
 _BY_SOURCE, _BY_PROTOCOL, _BY_DST_PORT = 1, 8, 32  # CTA_FILTER flags
 _MAX_FILTERED_DUMPS = 10  # each dump scans the kernel's whole table
+_MIN_FLOWS_TO_FILTER = 200  # parsing fewer takes less time than a second scan
 Flow = Mapping[int, bytes]  # attributes by type
 DumpFilter = tuple[int, bytes]  # address family and filter attributes
 PortTargets = Mapping[tuple[str, int], Collection[str]]  # (host address or "" for any, UDP port) → targets
@@ -71,7 +72,7 @@ def delete_conntrack_flows(backends: Collection[str], ports: PortTargets | None 
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         matches = [
             (family, flow[_TUPLE_ORIG])
-            for family, flow in _dump_flows(sock, filters if len(filters) <= _MAX_FILTERED_DUMPS else _UNFILTERED)
+            for family, flow in _dump_flows(sock, filters)
             if (_reply_source(family, flow) in stale and (_is_udp(flow) or not _has_seen_reply(flow)))
             or misrouted.matches(family, flow)
         ]
@@ -147,7 +148,7 @@ def list_established_dnat_flows(targets: Collection[str]) -> list[TcpEnds]:
     with NetlinkSocket(NETLINK_NETFILTER) as sock:
         return [
             _original_ends(family, flow)
-            for family, flow in _dump_flows(sock, filters if len(filters) <= _MAX_FILTERED_DUMPS else _UNFILTERED)
+            for family, flow in _dump_flows(sock, filters)
             if _is_established(flow) and _dnat_target(family, flow) in targets
         ]
 
@@ -196,14 +197,19 @@ def _is_established(flow: Flow) -> bool:
     return parse_netlink_attributes(tcp).get(_TCP_STATE) == _TCP_ESTABLISHED
 
 
-def _dump_flows(sock: NetlinkSocket, filters: Iterable[DumpFilter] = _UNFILTERED) -> Iterator[tuple[int, Flow]]:
-    """Yield (address family, flow) for each match. A flow that matches several filters is repeated.
+def _dump_flows(sock: NetlinkSocket, filters: Sequence[DumpFilter] = _UNFILTERED) -> Iterator[tuple[int, Flow]]:
+    """Yield (address family, flow) for each match, and possibly other flows. One that matches several filters can be repeated.
 
-    Each dump scans the table shared by all namespaces, which takes many milliseconds. Filtering in the kernel is still far
-    cheaper than parsing every flow.
+    Each dump scans the table shared by all namespaces, which takes many milliseconds. In a busy namespace, filtering in the
+    kernel is still far cheaper than parsing every flow.
     """
-    if not count_conntrack_flows():
+    flow_count = count_conntrack_flows()
+    if not flow_count:
         return
+
+    max_dumps = _MAX_FILTERED_DUMPS if flow_count >= _MIN_FLOWS_TO_FILTER else 1
+    if len(filters) > max_dumps:
+        filters = _UNFILTERED
     for family, criteria in filters:
         for payload in sock.dump(NetlinkMessage(_GET, _HEADER.pack(family, 0, 0) + criteria)):
             yield payload[0], parse_netlink_attributes(payload[4:])
