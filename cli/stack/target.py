@@ -22,9 +22,13 @@ if TYPE_CHECKING:
     from common.responses.stacks import StackSummaryJson
 
 
+def can_ask_about_target(session: CliSession, *, yes: bool) -> bool:
+    return is_interactive() and not yes and not session.connection_options.context
+
+
 def confirm_remote_target(session: CliSession, action: str, compose: MergedComposeFiles | None, *, yes: bool) -> None:
     """Prompt on a terminal before `action` on a remote node that is not for development. Raises SilentExit if the user declines."""
-    if yes or session.connection_options.context or not is_interactive():
+    if not can_ask_about_target(session, yes=yes):
         return
     node = DeployTargetNode(session.client)
     is_remote = node.is_remote_for(compose) if compose else session.client.is_remote

@@ -21,7 +21,7 @@ from cli.stack.current import select_stack_services
 from cli.stack.image_removal import list_project_images, remove_project_images
 from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
-from cli.stack.target import confirm_origin, confirm_remote_target
+from cli.stack.target import can_ask_about_target, confirm_origin, confirm_remote_target
 from cli.stack.teardown import remove_stack, remove_with_dependents
 from cli.stack.variables import load_stack_project, with_stored_variables
 from common.compose.names import StackContext, is_external_resource
@@ -81,7 +81,8 @@ def down(
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
-    _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
+    if not prompt and can_ask_about_target(session, yes=yes):
+        _confirm_removal(session, loader, name, names)
 
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
@@ -112,22 +113,12 @@ def down(
     remove_project_images(session.client, name, images)
 
 
-def _confirm_removal(
-    session: CliSession,
-    loader: ProjectLoader,
-    stack: str,
-    names: tuple[str, ...],
-    *,
-    yes: bool,
-    asks_about_volumes: bool,
-) -> None:
-    if asks_about_volumes or not is_interactive():
-        return
+def _confirm_removal(session: CliSession, loader: ProjectLoader, stack: str, names: tuple[str, ...]) -> None:
     compose = None
     with suppress(CliError, ShoalError):  # missing or invalid files must not prevent a removal
         compose = loader.preview()
     subject = f"{', '.join(names)} of stack {stack}" if names else f"stack {stack}"
-    confirm_remote_target(session, f"removes {subject}", compose, yes=yes)
+    confirm_remote_target(session, f"removes {subject}", compose, yes=False)
 
 
 def _list_project_services(
