@@ -1,4 +1,4 @@
-"""Stops a deploy that would mount a new, empty project path at a target where a service has its data."""
+"""Stops a deploy that would mount a new, empty project path in place of a service's data: at its target, above it or below it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,15 @@ from common.compose.errors import ComposeError
 from common.compose.names import Sections
 from common.composefile.project_paths import ProjectPaths
 from common.project_paths import FILES, SEED, display_path, path_below
-from common.projectfiles.deployed import DataMount, DeployedPaths, data_mounts, host_source, service_mounts
+from common.projectfiles.deployed import (
+    PATH_KEY,
+    DataMount,
+    DeployedPaths,
+    Mount,
+    data_mounts,
+    host_source,
+    service_mounts,
+)
 from common.projectfiles.moves import MOVED_FROM, REPLACES, PathMoves
 
 
@@ -38,6 +46,7 @@ def check_data_not_replaced(planned: Sections, paths: ProjectPaths, deployed: De
 
 class _ReplacementFinder:
     def __init__(self, planned: Sections, paths: ProjectPaths, deployed: DeployedPaths, moves: PathMoves) -> None:
+        self._planned = planned
         self._services = planned["services"]
         self._paths = paths
         self._deployed = deployed
@@ -57,8 +66,7 @@ class _ReplacementFinder:
             if old.root not in self._deployed.volumes:
                 continue
             for service in self._find_successors(old):
-                if path := self._find_empty_path(service, old.target):
-                    yield self._build_replacement(service, old, path)
+                yield from self._find_replacements(service, old)
 
     def find_replaced_host_data(self) -> Iterator[_Replacement]:
         """Find directories on nodes that host_data.py cannot match, because the path has another name now."""
@@ -66,10 +74,35 @@ class _ReplacementFinder:
             source = host_source(self._deployed.project, mount)
             if source not in self._deployed.host_paths:
                 continue
-            target = posixpath.normpath(mount["target"])
-            path = self._find_empty_path(service, target)
-            if path and self._paths.settings.get(path, {}).get("content") not in (SEED, FILES):
-                yield _Replacement(service, target, source, path, can_move=False)
+            old = DataMount(service, _target_of(mount), source, subpath="")
+            for replacement in self._find_replacements(service, old):
+                if self._paths.settings.get(replacement.new, {}).get("content") not in (SEED, FILES):
+                    yield replacement._replace(can_move=False)
+
+    def _find_replacements(self, service: str, old: DataMount) -> Iterator[_Replacement]:
+        """Yield the new path that covers the old target, or else those that stand in for parts of it."""
+        if path := self._find_empty_path(service, old.target):
+            yield self._build_replacement(service, old, path)
+            return
+        if self._is_still_mounted(service, old):
+            return  # a mount that is added inside it is not a rename
+
+        for new in self._after.get(service, ()):
+            if self._replaces_part(old, new) and (path := self._find_empty_path(service, new.target)):
+                # `moved_from` would put the data at the wrong depth.
+                yield _Replacement(service, old.target, _join(old.root, old.subpath), path, can_move=False)
+
+    def _is_still_mounted(self, service: str, old: DataMount) -> bool:
+        mount = self._find_covering_mount(service, old.target)
+        return old.root in (mount.get(PATH_KEY), host_source(self._planned, mount))
+
+    def _replaces_part(self, old: DataMount, new: DataMount) -> bool:
+        """Return whether `new` mounts something else where the service saw a subdirectory of `old`."""
+        part = path_below(old.target, new.target)
+        if not part or (new.root, new.subpath) == (old.root, posixpath.join(old.subpath, part)):
+            return False
+        former_targets = [mount.target for mount in self._before if mount.service == old.service]
+        return _find_innermost([old.target, *former_targets], new.target) == old.target
 
     def _find_successors(self, old: DataMount) -> list[str]:
         """Return the mount's service, or the services that it may have been renamed to."""
@@ -77,16 +110,20 @@ class _ReplacementFinder:
             return [old.service]
         if self._is_still_written(old.root):
             return []
-        return [name for name in self._new_services if any(new.target == old.target for new in self._after[name])]
+        return [name for name in self._new_services if any(_is_overlapping(old, new) for new in self._after[name])]
 
     def _is_still_written(self, root: str) -> bool:
         return self._moves.current_path(root) in self._paths.writable
 
+    def _find_covering_mount(self, service: str, target: str) -> Mount:
+        """Return the planned mount that supplies `target`, or {}."""
+        mounts = self._services.get(service, {}).get("volumes") or ()
+        by_target: dict[str, Mount] = {_target_of(mount): mount for mount in mounts}
+        return by_target.get(_find_innermost(by_target, target), {})
+
     def _find_empty_path(self, service: str, target: str) -> str:
         """Return the project path that the service would have at `target`, or "" unless that path is new."""
-        mounts = self._services.get(service, {}).get("volumes") or ()
-        targets = (posixpath.normpath(str(mount.get("target"))) for mount in mounts)
-        innermost = max((outer for outer in targets if path_below(outer, target) is not None), key=len, default="")
+        innermost = _target_of(self._find_covering_mount(service, target))
         new = next((mount for mount in self._after.get(service, ()) if mount.target == innermost), None)
         if new is None:
             return ""
@@ -105,6 +142,19 @@ class _ReplacementFinder:
         return _Replacement(service, old.target, _join(old.root, old.subpath), path, can_move=False)
 
 
+def _target_of(mount: Mount) -> str:
+    return posixpath.normpath(str(mount.get("target", "")))
+
+
+def _find_innermost(targets: Collection[str], path: str) -> str:
+    """Return the longest of the targets that contain `path`, or ""."""
+    return max((target for target in targets if path_below(target, path) is not None), key=len, default="")
+
+
+def _is_overlapping(old: DataMount, new: DataMount) -> bool:
+    return path_below(old.target, new.target) is not None or path_below(new.target, old.target) is not None
+
+
 def _describe_replacements(replacements: Collection[_Replacement]) -> str:
     sentences = [
         f"{_show(each.new)} would start without the data of {_show(each.old)}, which {each.service} has at {each.target}"
@@ -112,7 +162,7 @@ def _describe_replacements(replacements: Collection[_Replacement]) -> str:
     ]
     if movable := [each for each in replacements if each.can_move]:
         sentences.append(f"To keep the data, add {_format_settings(MOVED_FROM, movable)} at the top level")
-    if others := [_show(each.old) for each in replacements if not each.can_move]:
+    if others := dict.fromkeys(_show(each.old) for each in replacements if not each.can_move):
         sentences.append(f"To keep the data, mount {', '.join(others)} as before")
     sentences.append(f"To start without it, add {_format_settings(REPLACES, replacements)}, which deletes nothing")
     return ". ".join(sentences)

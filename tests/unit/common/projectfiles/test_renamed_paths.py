@@ -169,3 +169,63 @@ def test_replaces_applies_to_a_path_that_is_mounted_further_up(tmp_path):
     deployed = after(plan(checkout(tmp_path, {"db": ["./postgres:/lib/data"]})))
     checkout(tmp_path, {"db": ["./pg:/lib"]}, extra="x-shoal: {paths: {./pg: {replaces: ./postgres}}}")
     assert mounts_of(plan(tmp_path, deployed), "db") == {"/lib": "path.pg content"}
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+@pytest.mark.parametrize(
+    "mounts",
+    [
+        {"db": ["./b:/lib/data"]},
+        {"db": ["./b:/lib/18/data", "./c:/lib/wal"]},
+        {"db": ["./a/other:/lib/data"]},
+        {"db": ["/lib", "./b:/lib/data"]},
+        {"db": ["./a:/old", "./b:/lib/data"]},
+        {"database": ["./b:/lib/data"]},
+    ],
+)
+def test_a_new_path_that_is_mounted_further_down_is_refused(tmp_path, mounts, is_down):
+    first = plan(checkout(tmp_path, {"db": ["./a:/lib"]}))
+    deployed = after(first)
+    if is_down:
+        deployed = DeployedPaths(volumes=deployed.volumes, former_mounts=[*data_mounts(first.project)])
+
+    (start_empty,) = suggested_settings(checkout(tmp_path, mounts), deployed)
+    assert "{replaces: ./a}" in start_empty
+    emptied = plan(checkout(tmp_path, mounts, extra=start_empty), deployed)
+    plan(checkout(tmp_path, mounts), after(emptied))
+
+
+def test_a_new_path_below_the_target_of_a_directory_on_a_node_is_refused(tmp_path):
+    project = normalize_project(load(checkout(tmp_path, {"db": ["/srv/db:/lib"]})))
+    deployed = DeployedPaths(project, host_paths=["/srv/db"])
+    plan(checkout(tmp_path, {"db": ["/srv/db:/lib", "./b:/lib/data"]}), deployed)
+
+    mounts = {"db": ["./b:/lib/data"]}
+    (start_empty,) = suggested_settings(checkout(tmp_path, mounts), deployed)
+    plan(checkout(tmp_path, mounts, extra=start_empty), deployed)
+
+
+def test_a_new_service_name_does_not_hide_a_path_that_is_mounted_further_up(tmp_path):
+    deployed = after(plan(checkout(tmp_path, {"db": ["./a:/lib/data"]})))
+    assert suggested_settings(checkout(tmp_path, {"database": ["./b:/lib"]}), deployed)
+
+
+@pytest.mark.parametrize(
+    "mounts",
+    [
+        ["./a/data:/lib/data"],
+        ["./earlier:/lib/data"],
+        ["./a:/lib", "./cache:/lib/cache"],
+        ["./a:/lib:ro", "./cache:/lib/cache"],
+        ["./b:/library"],
+    ],
+)
+def test_mounts_further_down_that_replace_no_data_are_accepted(tmp_path, mounts):
+    deployed = after(plan(checkout(tmp_path, {"db": ["./a:/lib"]})))._replace(volumes=["a", "earlier"])
+    plan(checkout(tmp_path, {"db": mounts}), deployed)
+
+
+def test_only_the_innermost_former_mount_is_replaced(tmp_path):
+    deployed = after(plan(checkout(tmp_path, {"db": ["./a:/lib", "./b:/lib/data"]})))
+    settings = suggested_settings(checkout(tmp_path, {"db": ["./c:/lib/data"]}), deployed)
+    assert settings[-1] == "x-shoal: {paths: {./c: {replaces: ./b}}}"
