@@ -29,12 +29,13 @@ from manager.controllers.autoscale.metrics import autoscaled_services
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import ControlLoop, Requeue
 from manager.loops.driver import ControlLoopDriver
-from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
+from manager.scheduling.scheduler.replicas import replication_lag
 from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name
 from manager.state.runs import COMPLETE, last_run_error
 from manager.state.slots import is_job
 from manager.state.task_counts import TaskCounts, count_service_tasks
+from manager.state.volume_lineage import has_current_replica
 from manager.state.web_certificates import names_in_use
 from manager.store.base import Change, Store, StoredObject, StoreView
 from manager.store.raft.membership import ConsensusGroup

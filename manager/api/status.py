@@ -34,13 +34,14 @@ from manager.findings.finder import Subject, create_finder
 from manager.findings.finding import Category, Finding, SubjectType
 from manager.findings.services import describe_service_state
 from manager.findings.verdict import ServiceVerdict, public_hostnames
-from manager.scheduling.scheduler.replicas import has_current_replica, replication_lag
+from manager.scheduling.scheduler.replicas import replication_lag
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.serving import describe_serving
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.maintenance import list_maintenance_routes
 from manager.state.progress import describe_revision
 from manager.state.request_failures import is_checking_requests
+from manager.state.volume_lineage import has_current_replica
 from manager.state.volumes import find_volume_placement, last_backup_time, mounted_volume_names
 from manager.store.base import StoreView
 

@@ -10,10 +10,11 @@ from common.model import EPOCH, SECOND, Node, Service, VolumePlacement, VolumeSt
 from common.model.volume_placement import BACKUP_ERROR_PREFIX
 from common.protocol.checkup import ERROR, WARNING
 from manager.findings.finding import Finding, Kind
-from manager.scheduling.scheduler.replicas import has_current_replica, replica_shortage_reason, replication_lag
+from manager.scheduling.scheduler.replicas import replica_shortage_reason, replication_lag
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.rehearsal import is_rehearsal
 from manager.state.replication_speed import slow_sync_findings
+from manager.state.volume_lineage import has_current_replica
 from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes import (
     find_volume_conflict,

@@ -31,7 +31,6 @@ from manager.scheduling.scheduler.replicas import (
     MOVE_RETRY_DELAY,
     can_be_primary,
     can_host_volumes,
-    has_current_replica,
     recently_failed_targets,
     select_next_primary,
 )
@@ -39,6 +38,7 @@ from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name
 from manager.state.slots import should_task_run
 from manager.state.standby import find_move_image_error, is_move_target_pulling
+from manager.state.volume_lineage import has_current_replica
 from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
 from manager.state.volume_restores import active_restores
 from manager.state.volumes import (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from common.model import Node, VolumePlacement
-from manager.state.volume_lineage import find_replica_states
+from manager.state.volume_lineage import find_replica_states, has_current_replica
 from manager.store.base import StoreView
 
 OUTAGE_TIMEOUT_FACTOR = 5  # multiplies the failover timeout if the primary is probably booting, with newer data
@@ -15,7 +15,7 @@ def has_final_sync(view: StoreView, placement: VolumePlacement, node_id: str) ->
     if primary is None or primary.status.shutdown is None:
         return False
     replica = find_replica_states(view, placement).get(node_id)
-    if replica is None or placement.states[node_id].epoch != placement.epoch:
+    if replica is None or not has_current_replica(placement, node_id):
         return False
     return replica.taken_at == primary.status.shutdown.final_syncs.get(placement.spec.name)
 

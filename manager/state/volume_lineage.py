@@ -50,6 +50,12 @@ def find_reported_copies(view: StoreView, name: str) -> list[ReportedCopy]:
     ]
 
 
+def has_current_replica(placement: VolumePlacement, node_id: str) -> bool:
+    """Return whether the node has a replica from the current epoch, though not necessarily the latest snapshot."""
+    state = placement.states.get(node_id)
+    return state is not None and state.taken_at != EPOCH and state.epoch == placement.epoch
+
+
 def find_replica_states(view: StoreView, placement: VolumePlacement) -> dict[str, VolumeState]:
     """Return the states of the complete replicas that can replace the primary, by node ID. Other lineages are excluded."""
     return {

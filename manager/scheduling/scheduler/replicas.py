@@ -23,7 +23,7 @@ from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, fin
 from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name, summarize_names
 from manager.state.standby import lacks_standby_image
-from manager.state.volume_lineage import find_replica_states
+from manager.state.volume_lineage import find_replica_states, has_current_replica
 from manager.state.volumes import (
     find_stable_version_volumes,
     find_volume_placement,
@@ -99,12 +99,6 @@ def _ineligibility_reason(view: StoreView, placement: VolumePlacement, node: Nod
         if has_free_space(placement, node)
         else f"insufficient free space for {format_size(volume_size(placement), 3)}"
     )
-
-
-def has_current_replica(placement: VolumePlacement, node_id: str) -> bool:
-    """Return whether the node has a replica from the current epoch, though not necessarily the latest snapshot."""
-    state = placement.states.get(node_id)
-    return state is not None and state.taken_at != EPOCH and state.epoch == placement.epoch
 
 
 def replication_lag(view: StoreView, placement: VolumePlacement) -> timedelta | None:
