@@ -8,7 +8,7 @@ from typing import NamedTuple
 from cli.provision.facts import HostFacts
 from cli.provision.findings import ERROR, Finding
 from cli.provision.upgrade.plan import check_installation
-from cli.provision.versions import check_adjacent, check_downgrade, is_supported_skip
+from cli.provision.versions import check_downgrade, check_version_gap
 
 
 class RepairRequest(NamedTuple):
@@ -61,6 +61,5 @@ def plan_repairs(hosts: Sequence[HostFacts], request: RepairRequest) -> tuple[li
 def _check_reinstallation(facts: HostFacts, request: RepairRequest) -> Iterator[Finding]:
     installed = facts.installed_release
     yield from check_installation(facts)
-    if not (request.is_upgrade and is_supported_skip(installed, request.release)):
-        yield from check_adjacent(facts.name, installed, request.release)
+    yield from check_version_gap(facts.name, installed, request.release, is_upgrade=request.is_upgrade)
     yield from check_downgrade(facts.name, installed, request.release, is_allowed=request.allow_downgrade)

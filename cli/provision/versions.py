@@ -55,8 +55,11 @@ def is_supported_skip(installed: str, release: str) -> bool:
     return old.is_final and (old.major, old.minor) == (0, 3) and (new.major, new.minor) == (0, 5)
 
 
-def check_adjacent(host: str, installed: str, release: str) -> Iterator[Finding]:
-    """Refuse to skip a minor version, in either direction."""
+def check_version_gap(host: str, installed: str, release: str, *, is_upgrade: bool) -> Iterator[Finding]:
+    """Refuse to skip a minor version, in either direction, except for the skip that `cluster upgrade` supports."""
+    if is_upgrade and is_supported_skip(installed, release):
+        return
+
     old = _parse_version(installed)
     new = _parse_version(release)
     if old and new and old.major == new.major and abs(new.minor - old.minor) > 1:

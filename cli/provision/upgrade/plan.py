@@ -9,7 +9,7 @@ from cli.provision.checks import check_system
 from cli.provision.facts import HostFacts
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterNode
-from cli.provision.versions import check_adjacent, check_downgrade, is_supported_skip
+from cli.provision.versions import check_downgrade, check_version_gap
 
 _MIN_REDUNDANT_MANAGERS = 3  # fewer cannot keep a quorum while one restarts
 
@@ -102,8 +102,7 @@ def _check_versions(
 ) -> Iterator[Finding]:
     installed = {upgrade.node.id: upgrade.installed_release for upgrade in pending}
     for node in nodes:
-        if not is_supported_skip(node.version, release):
-            yield from check_adjacent(node.hostname, node.version, release)
+        yield from check_version_gap(node.hostname, node.version, release, is_upgrade=True)
         if node.id in installed:
             yield from check_downgrade(node.hostname, installed[node.id], release, is_allowed=allow_downgrade)
 
