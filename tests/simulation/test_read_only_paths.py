@@ -1,6 +1,7 @@
 """Tests that a task moves only to a node with the host paths that it mounts read-only, in virtual time."""
 
 from collections.abc import Callable
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from manager.api.volumes import move_volume
 from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
-from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
+from manager.scheduling.scheduler.read_only_paths import PathRequirement, explain_stranded_slot
 from manager.state.repin import plan_repin
 from manager.state.slots import should_task_run
 from manager.store.base import DeleteObject, PutObject
@@ -237,3 +238,11 @@ def test_replica_moves_to_a_node_with_the_path() -> None:
     report(sim, **{other: PATH_NON_EMPTY})
     run_rounds(volume)
     assert volume.placement.replicas == [other]
+
+
+def test_search_for_a_node_with_the_path_stops_at_the_first() -> None:
+    sim = start_on_a(site(), "b", "c", "d")
+    report(sim, a=PATH_NON_EMPTY)
+    with patch.object(PathRequirement, "find_lacking_path", return_value="") as find_lacking_path:
+        assert explain_stranded_slot(sim.view, sim.service("site"), 1) == ""
+    assert find_lacking_path.call_count == 1

@@ -121,7 +121,12 @@ def explain_stranded_slot(view: StoreView, service: Service, slot: int) -> str:
 
     others = (node for node in view.all(Node) if node.id != requirement.pin.node_id)
     active = (node for node in others if node.status.is_in_service and node.spec.availability == "active")
-    lacking = [requirement.find_lacking_path(node) for node in active if node_satisfies_placement(node, template)]
-    if not lacking or not all(lacking):
+    allowed = (node for node in active if node_satisfies_placement(node, template))
+    first = next(allowed, None)
+    if first is None:
         return ""
-    return requirement.explain(view, lacking[0])
+
+    path = requirement.find_lacking_path(first)
+    if path and all(requirement.find_lacking_path(node) for node in allowed):
+        return requirement.explain(view, path)
+    return ""
