@@ -62,6 +62,10 @@ class ImportedFile:
     def values(self) -> dict[str, str]:
         return {name: value for name, value in self._values.items() if name not in LOCAL_ONLY_VARIABLES}
 
+    @property
+    def unstorable_values(self) -> dict[str, str]:
+        return {name: value for name, value in self._values.items() if name in LOCAL_ONLY_VARIABLES}
+
     def add(self, entry: DotenvEntry) -> None:
         """Add the next line. Raises UnsetReference, ComposeError."""
         inputs = {name: self._scope[name] for name in entry.referenced_names if name in self._scope}
@@ -125,6 +129,8 @@ def read_entries_to_import(path: str, *, is_raw: bool) -> list[DotenvEntry]:
     names = {entry.name for entry in entries}
     for name in sorted(names.intersection(LOCAL_ONLY_VARIABLES)):
         echo(f"Skipping {name}, which is needed to find the stack: set it wherever you deploy from", err=True)
+    if "COMPOSE_PROJECT_NAME" in names:
+        echo("A clone without it may deploy another stack: to prevent that, set `name:` in the compose file", err=True)
     if names.issubset(LOCAL_ONLY_VARIABLES):
         raise CliError(f"{label} has no variables to store: expected lines of NAME=VALUE")
     if len(names.difference(LOCAL_ONLY_VARIABLES)) > MAX_VARIABLES:

@@ -122,7 +122,10 @@ class ServerEnvFiles:
                 if entry.text is not None and entry.name not in LOCAL_ONLY_VARIABLES:  # Compose skips a bare name
                     file.add(self._find_replacement(file, entry))
         self._files.append(file)
-        self._stored = self._stored._replace(values=with_imported_file(self._stored.values, file.name, file.values))
+
+        values = with_imported_file(self._stored.values, file.name, file.values)
+        unstorable = {**self._stored.unstorable, file.name: file.unstorable_values}
+        self._stored = self._stored._replace(values=values, unstorable=unstorable)
 
     def _find_replacement(self, file: ImportedFile, entry: DotenvEntry) -> DotenvEntry:
         """Return the stored value for a line that depends on the shell in which Compose ran."""

@@ -83,6 +83,7 @@ class StoredVariables(NamedTuple):
     - `shared_with`: None, unless the project variables stand in for env files. It then lists the services that are known to rely on it.
     - `references`: by plain key, the plain keys that a value follows. It is None while a manager runs a version before 0.5.0.
     - `unused`: only filled in with `unused=1`.
+    - `unstorable`: by env file, the server's variables that `up --import` skips. Only the client fills it in.
     """
 
     values: Mapping[str, str] = {}
@@ -93,6 +94,7 @@ class StoredVariables(NamedTuple):
     references: Mapping[str, Collection[str]] | None = None
     unused: UnusedVariables = UnusedVariables()
     former: Mapping[str, Mapping[str, Any]] = {}
+    unstorable: Mapping[str, Mapping[str, str]] = {}
 
     @classmethod
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:

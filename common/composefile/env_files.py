@@ -70,7 +70,9 @@ def read_env_files(
                 message += f": restore it, or store it with `shoal env import --as {file.name} FILE`"
             raise ComposeError(where, message, at=f"{where}.env_file") from None
         if file.is_imported:  # losing a variable that imports skip would restart the service
-            values = {**compose.variables.stored.deployed.get(where, {}).get("Unstorable", {}).get(file.name, {})}
+            stored = compose.variables.stored
+            unstorable = stored.deployed.get(where, {}).get("Unstorable", stored.unstorable)
+            values = {**unstorable.get(file.name, {})}
         earlier |= values | file.stored
         yield file, values
 

@@ -118,3 +118,8 @@ def test_invalid_command_changes_nothing(laptop: Checkout, command: str, message
     laptop.shoal("env set -p shop KEY=1")
     assert message in laptop.shoal(f"env {command}", 1)
     assert laptop.stored() == {"KEY": "1"}
+
+
+def test_import_says_how_clones_find_the_stack_without_the_project_name(laptop: Checkout) -> None:
+    laptop.write({"a.env": "COMPOSE_PROJECT_NAME=shop\nA=1"})
+    assert "set `name:` in the compose file" in laptop.shoal("env import -p shop a.env")

@@ -10,6 +10,7 @@ from cli.api.errors import CliError
 from cli.compose.find import ComposeProjectOptions, ProjectLoader
 from cli.stack.server_env import ServerEnvFiles
 from common.compose.variables import StoredVariables
+from common.composefile.env_files import resolve_environment
 from tests.harness.git_repository import GitRepository
 
 
@@ -47,3 +48,18 @@ def test_value_from_the_servers_shell_has_to_be_stored_first(loader: ProjectLoad
         import_files(loader, "DATA=${HOME}/notes")
     [update] = import_files(loader, "DATA=${HOME}/notes", DATA="/home/ann/notes")
     assert update["Set"] == {"DATA": "/home/ann/notes"}
+
+
+@pytest.mark.parametrize("env_file", [".env", "web.env"])
+def test_service_keeps_the_project_name_that_is_not_stored(
+    loader: ProjectLoader, tmp_path: Path, env_file: str
+) -> None:
+    (tmp_path / "shop/compose.yaml").write_text(f"services: {{web: {{image: app, env_file: {env_file}}}}}")
+    text = "COMPOSE_PROJECT_NAME=shop\nKEY=real"
+    client = Mock()
+    client.get.return_value = [{"Project": {".env": text}, "Services": {"web.env": text}}]
+
+    stored = ServerEnvFiles(client, loader).read(StoredVariables(references={}))
+    compose = loader.with_stored(stored).load().compose
+    assert resolve_environment("web", compose) == {"COMPOSE_PROJECT_NAME": "shop", "KEY": "real"}
+    assert "shop" not in stored.values.values()
