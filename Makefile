@@ -199,6 +199,7 @@ ROUNDS := 3
 test-databases:
 	@packaging/setup databases
 	$(PY) -m pytest -m slow tests/databases/test_full_node.py
+	$(PY) -m pytest -q tests/databases/test_recover_to.py
 	$(PY) -m tests.databases --copies $(ROUNDS) --losses $(ROUNDS) --moves $(ROUNDS) --restores $(ROUNDS)
 	$(PY) -m tests.databases.operations postgres --tour
 	$(PY) -m tests.databases.operations mariadb --tour
