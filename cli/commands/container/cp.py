@@ -20,6 +20,7 @@ from cli.names.arguments import name_argument
 from cli.names.containers import resolve_container_id
 from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
+from cli.stack.announce import announce_remote_target
 
 copy_options = option_group(
     click.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs"),
@@ -50,6 +51,7 @@ def cp(session: CliSession, archive: bool, follow_link: bool, source: str, targe
     if src.container:
         src = src._replace(container=resolve_container_id(client, src.container))
     elif dest.container:
+        announce_remote_target(session, "Target", dest.container)
         dest = dest._replace(container=resolve_container_id(client, dest.container))
     else:
         raise click.UsageError("must specify at least one container source, as CONTAINER:PATH")

@@ -194,6 +194,7 @@ def wait(session: CliSession, names: tuple[str, ...]) -> None:
 @name_argument("NEW_NAME", "new_name")
 @click.pass_obj
 def rename(session: CliSession, name: str, new_name: str) -> None:
+    announce_remote_target(session, "Target", name)
     session.client.post(object_path("containers", name, "rename"), name=new_name)
 
 

@@ -12,6 +12,7 @@ from cli.names.arguments import names_argument
 from cli.run.resources import updatable_resource_options
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])
@@ -28,4 +29,5 @@ def update(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
         for warning in session.client.post(object_path("containers", name, "update"), request).get("Warnings") or []:
             echo(f"WARNING: {warning}", err=True)
 
+    announce_remote_target(session, "Target", *names)
     for_each_name(names, update_container)

@@ -10,6 +10,7 @@ from cli.flags.field import build_request_body, pairs_to_dict, request_field_lis
 from cli.flags.types import PAIR
 from cli.names.arguments import name_argument
 from cli.session import CliSession
+from cli.stack.announce import announce_remote_target
 
 _IPAM = "EndpointConfig.IPAMConfig"
 
@@ -34,6 +35,7 @@ _IPAM = "EndpointConfig.IPAMConfig"
 @click.pass_obj
 def connect(session: CliSession, /, name: str, container: str, **_: object) -> None:
     request = {"Container": container, **build_request_body(click.get_current_context())}
+    announce_remote_target(session, "Target", container)
     session.client.post(object_path("networks", name, "connect"), request)
 
 
@@ -43,4 +45,5 @@ def connect(session: CliSession, /, name: str, container: str, **_: object) -> N
 @name_argument("CONTAINER", "container")
 @click.pass_obj
 def disconnect(session: CliSession, force: bool, name: str, container: str) -> None:
+    announce_remote_target(session, "Target", container)
     session.client.post(object_path("networks", name, "disconnect"), {"Container": container, "Force": force})

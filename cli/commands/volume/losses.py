@@ -19,6 +19,7 @@ from cli.stack.announce import announce_remote_target
 @click.pass_obj
 def ack(session: CliSession, names: tuple[str, ...]) -> None:
     """No data is deleted. Set-aside volumes stay until you remove them, and `shoal volume revert` can still switch to them."""
+    announce_remote_target(session, "Volume", *names)
     for given in names:
         name = resolve_volume_name(session.client, given)
         losses = find_cluster_volume(session, name).get("Losses") or ()

@@ -26,6 +26,7 @@ from cli.show.node_scope import print_single_node_hint
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm, is_interactive
 from cli.show.units import format_timestamp_age
+from cli.stack.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
@@ -208,6 +209,7 @@ def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) 
             with _naming_other_nodes(session.client, name, "add --cluster"):
                 session.client.delete(object_path("volumes", name), force=force)
 
+    announce_remote_target(session, "Volume", *names)
     resolve = partial(resolve_volume_name, session.client)
     remove_each(names, lambda name: remove_by_any_name("volume", name, remove, resolve), force)
 

@@ -29,6 +29,11 @@ CHANGING = {
     **dict.fromkeys(("stack rm", "stack sync"), "shop"),
     **dict.fromkeys(("volume move", "volume choose"), "data node2"),
     **dict.fromkeys(("compose scale", "service scale"), "web=2"),
+    **dict.fromkeys(("volume rm", "volume ack"), "data"),
+    **dict.fromkeys(("network connect", "network disconnect"), "back web"),
+    "cp": "compose.yaml web:/",
+    "update": "--memory 1g web",
+    "rename": "web site",
     "compose run": "web",
     "compose cp": "compose.yaml web:/",
     "service create": "--name web app",
@@ -48,6 +53,7 @@ NOT_CHANGING = {
     "stack": "config diff history logs ls ps services",
     "service": "history inspect logs ls pins ps",
     "env": "ls",
+    "volume": "backup check create inspect ls prune snapshots target",
 }
 INFO = {"Name": "node1", "Swarm": {"NodeID": "node1"}}
 DEVELOPMENT_INFO = {**INFO, "Development": True}
