@@ -26,7 +26,7 @@ from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
-from manager.dispatcher.sole_node import is_sole_node, sleep_between_checks
+from manager.dispatcher.sole_node import is_sole_node, sleep_between_checks, sleep_until_check_or_join
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.leadership import run_while_leader
 from manager.store.retry import commit_batch
@@ -233,7 +233,7 @@ class NodeLiveness:
         while True:
             await self._check_nodes()
             grace = heartbeat_grace_period(self._store.view())
-            await sleep_between_checks(self._store, grace / CHECKS_PER_GRACE_PERIOD)
+            await sleep_until_check_or_join(self._store, grace / CHECKS_PER_GRACE_PERIOD)
 
     def restart_grace_period(self) -> None:
         self._grace_start = self._clock()

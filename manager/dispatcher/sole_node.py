@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
-from common.aio.timeouts import IDLE_POLL_INTERVAL, sleep_aligned
+from common.aio.timeouts import IDLE_POLL_INTERVAL, aligned_delay, sleep_aligned
 from common.model import Node
 from manager.store.base import Store
 
@@ -23,3 +24,16 @@ async def sleep_between_checks(store: Store, seconds: float) -> None:
         await sleep_aligned(IDLE_POLL_INTERVAL)
     else:
         await asyncio.sleep(seconds)
+
+
+async def sleep_until_check_or_join(store: Store, seconds: float) -> None:
+    """Act like `sleep_between_checks`, but return as soon as a second node joins. This costs a sole node a wakeup per commit."""
+    if not is_sole_node(store):
+        await asyncio.sleep(seconds)
+        return
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(aligned_delay(IDLE_POLL_INTERVAL)):
+            async for _ in store.watch():
+                if not is_sole_node(store):
+                    return
