@@ -18,6 +18,7 @@ from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.copy.pack import tar_member
 from cli.develop.changes import NEVER_SYNCED, PendingFileSync
+from cli.develop.older_nodes import require_outside_mounts
 from cli.develop.targets import FileSyncTarget
 from cli.names.older_managers import is_older_manager_error
 from cli.terminal.frames import StdioFrameDecoder
@@ -28,9 +29,7 @@ if TYPE_CHECKING:
 
 _STARTUP_FAILURE_WINDOW = 10.0  # seconds after the first sync in which a failure is blamed on missing files
 _SYNC_SEMAPHORE = BoundedSemaphore(32)  # limits how many containers sync concurrently
-_UNRECORDED_WARNING = (
-    "the cluster runs an older release, so only `shoal up --force-recreate` restores synced files, and not in volumes"
-)
+_UNRECORDED_WARNING = "the cluster runs an older release, so only `shoal up --force-recreate` restores synced files"
 ExecHook = dict[str, Any]
 
 
@@ -121,7 +120,7 @@ class ContainerFileSyncer:
 
     def _sync_files(self, files: Mapping[str, str], roots: Collection[str]) -> None:
         uploads, removals = _split_uploads_and_removals(files, roots)
-        version = self._record_sync() if self._is_remote and files else None
+        version = self._prepare_restore(files) if self._is_remote and files else None
         path = object_path("containers", self._id, "archive")
         try:
             if removals:
@@ -136,19 +135,29 @@ class ContainerFileSyncer:
                 "PUT", path, query=query, body=_pack_files(uploads), content_type="application/x-tar"
             ).close()
 
-    def _record_sync(self) -> int | None:
-        """Have the managers record the sync, so that the next deploy undoes it. Return the task's service version."""
-        path = CLUSTER_PATH + object_path("services", self.target.service, "synced")
-        try:
-            recorded: SyncRecordedJson = self._client.post(path, task=self.target.task)
+    def _prepare_restore(self, files: Mapping[str, str]) -> int | None:
+        """Ensure that a deploy can undo the sync, and return the task's service version. Raises CliError."""
+        recorded = self._record_sync()
+        if recorded is None or not recorded["RestoresMounts"]:
+            require_outside_mounts(self._client, self._id, files)
+        if recorded is not None:
             return recorded["Version"]
-        except ApiError as error:
-            if not is_older_manager_error(error):
-                raise
+
         if not self._has_warned:
             self._report(f"{self._name}: WARNING: {_UNRECORDED_WARNING}")
         self._has_warned = True
         return None
+
+    def _record_sync(self) -> SyncRecordedJson | None:
+        """Have the managers record the sync, so that the next deploy replaces the task. Return None if they are too old."""
+        path = CLUSTER_PATH + object_path("services", self.target.service, "synced")
+        try:
+            recorded: SyncRecordedJson = self._client.post(path, task=self.target.task)
+            return recorded
+        except ApiError as error:
+            if not is_older_manager_error(error):
+                raise
+            return None
 
     def _fetch_container_state(self) -> str:
         return str(self._client.get(object_path("containers", self._id, "json"))["State"]["Status"])

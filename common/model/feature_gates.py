@@ -59,6 +59,7 @@ SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would d
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
 HOST_PATH_REPORTS = "host path reports"  # an older node would drop `Assignments.host_paths`
 HEALTH_URL = "health URL"  # an older manager or node would drop `WebSettings.health_port`
+SYNC_JOURNALS = "sync journals"  # an older node would not save the files that `watch` replaces in mounts
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -86,4 +87,5 @@ SUPPORTED_FEATURES = [
     COMPOSE_IMPORTS,
     HOST_PATH_REPORTS,
     HEALTH_URL,
+    SYNC_JOURNALS,
 ]

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.errors import Conflict
-from common.model import Service, Task
+from common.model import Node, Service, Task
+from common.model.feature_gates import SYNC_JOURNALS
 from common.responses.services import SyncRecordedJson
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
@@ -36,11 +37,14 @@ class SyncedFilesApi(Endpoints):
                 raise Conflict(f"service {service.spec.name} has no task {task_id!r}: it may have been replaced")
 
             version = task.spec_version.index
+            node = view.get(Node, task.node_id)
+            restores_mounts = node is not None and SYNC_JOURNALS in node.description.features
+            response: SyncRecordedJson = {"Version": version, "RestoresMounts": restores_mounts}
             if version in service.synced_versions:
-                return (), {"Version": version}
+                return (), response
 
             in_use = (service.spec_version.index, *service.past_templates)
             kept = [other for other in service.synced_versions if other in in_use]
-            return (PutObject(replace(service, synced_versions=[*kept, version])),), {"Version": version}
+            return (PutObject(replace(service, synced_versions=[*kept, version])),), response
 
         return http.json_response(await self._context.transact(build))

@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from cli.provision.nodes import gather_cluster_facts
 from cli.provision.versions import check_cluster_release
 from common.version import describe_unsupported_release
 from examples.lab.host import REPO
+from tests.harness.file_watch import running_watch, write_project_file
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.lab import call_host_api, service_containers, tasks_on
 from tests.harness.release import PREVIOUS_RELEASE, VersionedHost, VersionedLab, booted_lab
@@ -130,6 +132,38 @@ def test_service_spec_secret_and_config_reach_every_node(lab: VersionedLab) -> N
         lab.cluster.until(partial(has_task_with_variable, host, "spec", "V=2"), f"the task on {host.name} is updated")
     follower.docker("service", "rm", "spec")
     lab.cluster.until(lambda: not any(service_containers(host, "spec") for host in lab.hosts), "all tasks are removed")
+
+
+WATCHED_PROJECT = """
+name: watched
+services:
+  web:
+    image: busybox
+    pull_policy: never
+    command: sh -c 'echo stored >/data/page; mkdir /app; ln -s /data /app/storage; exec sleep 9999'
+    stop_signal: SIGKILL
+    volumes: ["data:/data"]
+    deploy: {placement: {constraints: [node.role==worker]}}
+    develop: {watch: [{action: sync, path: ./src, target: /app}]}
+volumes: {data: {}}
+"""
+
+
+def test_remote_watch_refuses_only_the_mounts_that_an_old_node_cannot_restore(lab: VersionedLab) -> None:
+    leader, _, worker = lab.hosts
+    with TemporaryDirectory(dir="/dev/shm") as name:  # lab hosts have their own /dev/shm
+        directory = Path(name)
+        write_project_file(directory, "compose.yaml", WATCHED_PROJECT)
+        write_project_file(directory, "src/storage/page", "local")
+        with running_watch(leader.url, directory, "watch") as read_output:
+            lab.cluster.until_running("watched_web", 1)
+            write_project_file(directory, "src/code", "draft")
+            lab.cluster.until(lambda: "1 file synced" in read_output(), "the container's own file is synced")
+            write_project_file(directory, "src/storage/page", "draft")
+            lab.cluster.until(lambda: "could not restore the mount at /data" in read_output(), "the edit is refused")
+
+    assert run_in_task(worker, "watched_web", "cat", "/data/page", "/app/code").split() == ["stored", "draft"]
+    leader.docker("stack", "rm", "watched")
 
 
 def test_network_doctor_finds_no_difference_between_versions(lab: VersionedLab) -> None:
