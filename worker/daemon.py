@@ -232,6 +232,11 @@ class WorkerDaemon:
     def _node_id(self) -> str:
         return self._membership.node_id
 
+    def _can_fail_over(self, volume: str) -> bool:
+        """A volume that lacks its replicas gets them when a node joins, which none can on a development node."""
+        placement = self._lease.placements.get(volume)
+        return placement is not None and placement.spec.copies > 0 and not self._settings.dev
+
     def _create_storage(self) -> None:
         settings, volumes, peers = self._settings, self._volumes, self._peers
         self._lease = lease = VolumeLease(settings, self._containers, self._node_id)
@@ -242,7 +247,7 @@ class WorkerDaemon:
             self._connection.is_responsive,
         )
         self._quiescer = quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
-        self._synced_mounts = SyncedMounts(volumes, settings.root / "synced")
+        self._synced_mounts = SyncedMounts(volumes, settings.root / "synced", self._can_fail_over)
         self._replicator = replicator = VolumeReplicator(
             volumes,
             quiescer,

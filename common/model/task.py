@@ -111,6 +111,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/slot_hostname.py)
     dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
     volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
+    restore_error: str = ""  # extension: why it started with files that `watch` synced into its mounts
     recorded_reason: RecordedReason | None = None  # extension
 
     @property

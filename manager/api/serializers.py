@@ -207,6 +207,7 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )
     raw.pop("ClosedPorts", None)
+    raw.pop("RestoreError", None)
     raw.pop("RecordedReason", None)
     if status.reason:
         raw["Reason"] = status.reason

@@ -69,6 +69,7 @@ class Kind(Enum):
     CERTIFICATE_SECRET = KindSpec(SubjectType.SERVICE, "certificate", "certificates", CERTIFICATES)
     DATA_LOCATION = KindSpec(SubjectType.SERVICE, "volumes", "volumes", REPLICATION, "data location")
     SOCKET_GROUP = KindSpec(SubjectType.SERVICE, "services", "services", SERVICES, "Docker socket")
+    FILES = KindSpec(SubjectType.SERVICE, "files", "services", SERVICES, "synced files")
     STARTING = KindSpec(SubjectType.SERVICE, "tasks", "services", category=Category.PROGRESS)
     CERTIFICATE_PENDING = KindSpec(SubjectType.SERVICE, "certificate", "web", category=Category.PROGRESS)
 

@@ -26,6 +26,7 @@ from manager.state.problems import (
     ServiceProblem,
     find_crash_loop_problem,
     find_port_problem,
+    find_restore_problem,
     find_task_problem,
 )
 from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
@@ -67,6 +68,8 @@ class ServiceAssessor:
             task_problem = find_crash_loop_problem(service, health, restarts) or task_problem
 
         problems = [*filter(None, (task_problem, find_port_problem(self._view, service)))]
+        if restore_problem := find_restore_problem(self._view, service):
+            problems.append(restore_problem)
         if not service.stopped:
             for route in explicit_web_routes(service.spec):
                 problems += self._additional_route_problems(service, route, health)

@@ -36,6 +36,7 @@ from manager.state import pull_credentials
 from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.lookup import node_name
 from manager.state.policy import active_update_policy, has_inferred_order, with_policy
+from manager.state.problems import find_restore_error
 from manager.state.scoped_view import caller_owns_name, view_for_caller
 from manager.state.slots import IdGenerator, is_job, should_task_run
 from manager.state.specs import (
@@ -106,7 +107,7 @@ def plan_service(
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
-    spec = _inherit_restart_markers(spec, existing, is_forced=is_retagged or desired.recreate)
+    spec = _inherit_restart_markers(view, spec, existing, is_forced=is_retagged or desired.recreate)
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
@@ -161,15 +162,17 @@ def _check_updatable(desired: DesiredService, existing: Service, stack: str) -> 
         raise ComposeError(key, f"service {desired.spec.name} is still being removed: try again in a moment")
 
 
-def _inherit_restart_markers(spec: ServiceSpec, existing: Service, *, is_forced: bool) -> ServiceSpec:
+def _inherit_restart_markers(view: StoreView, spec: ServiceSpec, existing: Service, *, is_forced: bool) -> ServiceSpec:
     """Carry over the markers of forced updates and renewed volumes. `is_forced` requests another update, as synced files do."""
-    forced = existing.spec.task_template.force_update + (is_forced or _has_synced_files(existing))
+    forced = existing.spec.task_template.force_update + (is_forced or _has_synced_files(view, existing))
     renewed = {name: version for name, version in existing.spec.labels.items() if name == VOLUMES_RENEWED_LABEL}
     return replace(spec, labels=spec.labels | renewed, task_template=replace(spec.task_template, force_update=forced))
 
 
-def _has_synced_files(service: Service) -> bool:
+def _has_synced_files(view: StoreView, service: Service) -> bool:
     """Return whether tasks that no update replaces have synced files. They keep an earlier version after a change of placement."""
+    if find_restore_error(view, service):
+        return True
     in_use = {service.spec_version.index, *service.past_templates}.intersection(service.synced_versions)
     return any(not is_replaced_version(service, version) for version in in_use)
 
@@ -210,7 +213,7 @@ def _describe_update(view: StoreView, desired: DesiredService, existing: Service
     ]
     step = replace(_keep_step(desired), action="update", fields=fields, display_fields=shown)
     step = _with_restarts(view, step, existing, updated)
-    return _explain_synced_files(step) if _has_synced_files(existing) else step
+    return _explain_synced_files(step) if _has_synced_files(view, existing) else step
 
 
 def plan_service_update(view: StoreView, old: Service, new: Service) -> DeployPlanStep:

@@ -22,6 +22,7 @@ from manager.state.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
 TASKS, UPDATE, PORT, ROUTE, PROXY, DNS, CERTIFICATE = "tasks", "update", "port", "route", "proxy", "dns", "certificate"
+FILES = "files"
 _MAX_SAMPLED_TASKS = 10  # tasks of one version listen on the same ports, so a sample suffices
 
 
@@ -77,6 +78,27 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
     if is_update_paused(service):
         return f"check `shoal service logs {name}`, then deploy a fix or run `shoal service rollback {name}`"
     return f"check `shoal service ps {name}` and `shoal service logs {name}`"
+
+
+def find_restore_error(view: StoreView, service: Service) -> str:
+    """Return why a task of the current version started with files that `watch` synced, or "".
+
+    A service that was never watched can only have inherited such files, as in a rename, so its tasks are sampled.
+    """
+    limit = None if service.synced_versions else _MAX_SAMPLED_TASKS
+    for phase in ("starting", "running", "unhealthy", "complete"):
+        for task in islice(tasks_in_phase(view, service, phase), limit):
+            if task.status.restore_error:
+                return task.status.restore_error
+    return ""
+
+
+def find_restore_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+    error = find_restore_error(view, service)
+    if not error:
+        return None
+    text = f"service {service.spec.name} started with files that watch synced, because their restore failed in {error}"
+    return ServiceProblem(FILES, WARNING, text, "fix the cause, then run `shoal up` again")
 
 
 def find_closed_ports(view: StoreView, service: Service) -> ClosedPorts:

@@ -121,6 +121,7 @@ INJECTIONS: dict[Kind, Callable[[Shop], list[StoredObject]]] = {
     Kind.CERTIFICATE_SECRET: lambda shop: [shop.route(host=HOST, certificate="missing")],
     Kind.DATA_LOCATION: lambda shop: [shop.node(description__standby_errors={shop.only(Service).id: "not found"})],
     Kind.SOCKET_GROUP: _split_socket_group,
+    Kind.FILES: lambda shop: [shop.only(Task, status__restore_error="/data: no space left on device")],
     Kind.STARTING: lambda shop: [shop.only(Task, status__state=TaskState.PREPARING)],
     Kind.CERTIFICATE_PENDING: lambda shop: [shop.route(host=PUBLIC_HOST)],
     Kind.DEPLOY: _roll_back_deploy,

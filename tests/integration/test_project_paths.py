@@ -381,3 +381,48 @@ def test_watch_spares_mounts_and_its_edits_are_restored_after_a_rename_or_a_move
     project.shoal("up", "--wait", "--yes")
     assert read_files("site") == ["/app/conf:released", "/app/storage/data/upload:upload", "/app/www/page:released"]
     assert read_files("mover") == ["/moved/page:stored"]
+
+
+def deploy_watched_volume(project: Project, volume: str) -> None:
+    """Deploy a service that has /data/page in a volume with these settings, and a watch rule from ./src to /data."""
+    compose = f"""
+        name: {project.name}
+        services:
+          web:
+            <<: {{{IDLE}}}
+            deploy: {{update_config: {{monitor: 100ms}}}}
+            volumes: ["data:/data"]
+            develop: {{watch: [{{action: sync, path: ./src, target: /data}}]}}
+        volumes: {{data: {volume}}}
+    """
+    project.write({"compose.yaml": compose, "src/page": "local"})
+    deploy(project)
+    project.exec("web", "echo stored >/data/page")
+
+
+def test_watch_refuses_to_change_a_replicated_named_volume(project: Project):
+    deploy_watched_volume(project, "{x-shoal: {copies: 1}}")
+    refusal = f"cannot sync /data/page into replicated volume {project.name}_data"
+
+    with running_watch(project.target.hosts[0].url, project.directory, "watch", "--no-up") as read_output:
+        (project.directory / "src/page").unlink()
+        until(lambda: refusal in read_output(), "the deletion is refused")
+        project.write({"src/page": "draft"})
+        until(lambda: read_output().count(refusal) == 2, "the edit is refused")
+    assert project.exec("web", "cat /data/page").strip() == "stored"
+
+
+def test_failed_restore_of_watched_files_is_reported_and_retried(project: Project):
+    deploy_watched_volume(project, "{}")
+    with running_watch(project.target.hosts[0].url, project.directory, "watch", "--no-up"):
+        project.write({"src/page": "draft"})
+        until(lambda: "draft" in project.exec("web", "cat /data/page"), "the edit is synced", every=0.5)
+    project.exec("web", "mkdir /data/.shoal-restoring")  # takes the name of the restore's temporary file
+
+    assert "files that watch synced, because their restore failed in /data" in deploy(project)
+    assert project.exec("web", "cat /data/page").strip() == "draft"
+
+    project.exec("web", "rmdir /data/.shoal-restoring")
+    assert "restore failed" not in deploy(project)
+    assert project.exec("web", "cat /data/page").strip() == "stored"
+    assert project.try_shoal("plan").returncode == 0

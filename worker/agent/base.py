@@ -41,6 +41,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     hostname: str = ""  # only if the container has persistent data
     dns_name: str = ""  # its hostname, in any case
     volume_paths: tuple[str, ...] | None = None  # where it mounts volumes
+    restore_error: str = ""  # why it started with files that `watch` synced; lost when the daemon restarts
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     stopped_by_shutdown: bool = False  # of the host

@@ -87,6 +87,7 @@ class EngineTaskHost:
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
         self._container_ids: dict[str, str] = {}
         self._created_versions: dict[str, int] = {}  # the spec version of each task that has not started
+        self._restore_errors: dict[str, str] = {}  # by task ID
         self._forwarded_listeners: dict[str, set[TcpSocket]] = {}
         self._observed_at_ns = 0
         self._is_host_stopping = False
@@ -149,7 +150,9 @@ class EngineTaskHost:
         await self.task_volumes.wait_for_predecessor(container)
         await self.lease.admit_task(container)
         version = self._created_versions.pop(task_id, None)
-        await self.synced_mounts.restore_for_new_task(container, version, self.task_volumes.is_service_active)
+        self._restore_errors[task_id] = await self.synced_mounts.restore_for_new_task(
+            container, version, self.task_volumes.is_service_active
+        )
         await self._project_mounts.prepare(container)
         claim_container_name(self.containers, container)
         if await self.containers.start(id):
@@ -216,6 +219,7 @@ class EngineTaskHost:
             self.hooks.clear_state(id)
         self._forwarded_listeners.pop(task_id, None)
         self._created_versions.pop(task_id, None)
+        self._restore_errors.pop(task_id, None)
         self._files.remove(task_id)
 
     async def watch(self) -> AsyncIterator[tuple[str, ObservedContainer | None]]:
@@ -323,6 +327,7 @@ class EngineTaskHost:
             exit_unknown=state.exit_unknown,
             dns_name=container.config.hostname,
             volume_paths=tuple(point.destination for point in container.record.mounts if point.type == "volume"),
+            restore_error=self._restore_errors.get(container.labels.get(TASK_LABEL, ""), ""),
             failure=self.hooks.get_failure(container),
             fencing_reason=self.lease.fencing_reason(container),
         )

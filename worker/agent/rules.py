@@ -398,6 +398,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         hostname=hostname_to_report(tracked.task, observed.hostname),
         dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",
         volume_paths=observed.volume_paths if _retains_data(tracked.task) else None,
+        restore_error=observed.restore_error or tracked.status.restore_error,
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
         healthy=tracked.health in ("", "healthy"),
         up_since=up_since,

@@ -2,7 +2,7 @@
 
 Each sync is journaled first (worker/volumes/sync_journal.py), under the version of the task's service. The files are restored before a
 task of another version starts. The managers ensure that the next deploy creates one (manager/api/synced_files.py). A named volume's
-journal is not replicated, so its files are also restored before the volume is handed over to another node.
+journal is not replicated, so its files are also restored before a move, and a volume that can fail over accepts no syncs.
 """
 
 from __future__ import annotations
@@ -49,11 +49,12 @@ log = structlog.get_logger()
 
 
 class SyncedMounts:
-    """`directory` holds the journals of bind mounts, and uploads in progress."""
+    """`directory` holds the journals of bind mounts, and uploads in progress. `can_fail_over` takes a volume's name."""
 
-    def __init__(self, volumes: LocalVolumeStore, directory: Path) -> None:
+    def __init__(self, volumes: LocalVolumeStore, directory: Path, can_fail_over: Callable[[str], bool]) -> None:
         self._volumes = volumes
         self._directory = directory
+        self._can_fail_over = can_fail_over
         self._lock = asyncio.Lock()  # replicas share volumes, and a half-written file would pass for the application's
 
     def create_upload_file(self) -> IO[bytes]:
@@ -85,6 +86,7 @@ class SyncedMounts:
 
             point = _find_mount(container, path)
             if point and point in journaled:
+                self._require_lasting_journal(path, point)
                 name = posixpath.normpath(posixpath.join(point.subpath, posixpath.relpath(path, point.destination)))
                 by_directory.setdefault(self._locate(point), {})[name] = state
 
@@ -93,14 +95,28 @@ class SyncedMounts:
                 directory, names, container.labels.get(SERVICE_NAME_LABEL, ""), _tag_version(container, version)
             )
 
+    def _require_lasting_journal(self, path: str, point: MountPoint) -> None:
+        """Raise Conflict if a failover would keep the synced file and lose its original."""
+        if point.type != "volume" or PATH_KIND_LABEL in point.labels:
+            return
+        if self._can_fail_over(point.name):
+            raise Conflict(
+                f"cannot sync {path} into replicated volume {point.name}, because `shoal up` could not restore it after "
+                "a failover: add it to the watch rule's `ignore` and restart watch, or copy it with `shoal cp`"
+            )
+
     def _is_writable_directory(self, point: MountPoint) -> bool:
         """A mounted file needs no journal: a sync replaces its mount point in the container, and never its source."""
         return is_persistent_mount(point) and (self._locate(point).data / point.subpath).is_dir()
 
     async def restore_for_new_task(
         self, container: Container, version: int | None, is_service_active: Callable[[str], bool]
-    ) -> None:
-        """Undo the syncs that the task supersedes. `version` is None if it is unknown. `is_service_active` takes a service ID."""
+    ) -> str:
+        """Undo the syncs that the task supersedes. Return what failed, or "": the task must start in either case.
+
+        `version` is None if it is unknown. `is_service_active` takes a service ID.
+        """
+        errors = []
         for point in container.record.mounts:
             if point.type not in _PERSISTENT_MOUNT_TYPES:
                 continue
@@ -111,24 +127,28 @@ class SyncedMounts:
             journal = await asyncio.to_thread(read_journal, directory.journal_parent)
             if _is_superseded(journal, container, version, is_service_active):
                 async with self._acquired(point, container):
-                    await self.restore(point)
+                    if error := await self.restore(point):
+                        errors.append(f"{point.destination}: {error}")
+        return "; ".join(errors)
 
     async def restore_before_handover(self, volume: str) -> None:
         """Undo the syncs into a named volume. A project volume contains its journal, and is left as it is."""
         if volume in self._volumes.names():
             await self.restore(MountPoint(type="volume", destination="", name=volume))
 
-    async def restore(self, point: MountPoint) -> None:
-        """Undo all syncs into a mount. After a failure, the service still starts, and its next task tries again."""
+    async def restore(self, point: MountPoint) -> str:
+        """Undo all syncs into a mount. Return the error, or "". After an error, the journal stays for the next attempt."""
         directory = self._locate(point)
         if not directory.journal.exists():
-            return
+            return ""
         async with self._lock:
             try:
                 if directory.journal.exists():
                     await run_in_thread_shielded(restore_originals, directory)
             except (OSError, ValueError) as error:
                 log.error("failed to restore the files that watch synced", path=str(directory.data), error=str(error))
+                return str(error)
+        return ""
 
     @asynccontextmanager
     async def _acquired(self, point: MountPoint, container: Container) -> AsyncIterator[None]:
