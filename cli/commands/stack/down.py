@@ -81,8 +81,7 @@ def down(
         confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
-    if not prompt and can_ask_about_target(session, yes=yes):
-        _confirm_removal(session, loader, name, names)
+    _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
 
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
@@ -113,12 +112,22 @@ def down(
     remove_project_images(session.client, name, images)
 
 
-def _confirm_removal(session: CliSession, loader: ProjectLoader, stack: str, names: tuple[str, ...]) -> None:
+def _confirm_removal(
+    session: CliSession,
+    loader: ProjectLoader,
+    stack: str,
+    names: tuple[str, ...],
+    *,
+    yes: bool,
+    asks_about_volumes: bool,
+) -> None:
+    if asks_about_volumes or not can_ask_about_target(session, yes=yes):
+        return
     compose = None
     with suppress(CliError, ShoalError):  # missing or invalid files must not prevent a removal
         compose = loader.preview()
     subject = f"{', '.join(names)} of stack {stack}" if names else f"stack {stack}"
-    confirm_remote_target(session, f"removes {subject}", compose, yes=False)
+    confirm_remote_target(session, f"removes {subject}", compose, yes=yes)
 
 
 def _list_project_services(
