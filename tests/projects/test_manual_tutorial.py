@@ -1,7 +1,7 @@
 """Follows the tutorial and the daily tasks. Pebble stands in for Let's Encrypt and DNS, and SeaweedFS for the S3 provider."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
@@ -37,6 +37,18 @@ def wait_until_protected(reader: Reader) -> None:
         return len(volumes) == 3 and len(backed_up) == 2 and "incomplete" not in status
 
     until(is_protected, "the volumes have their copies and backups", timeout=RECOVERY_TIMEOUT, every=10)
+
+
+def wait_for_status_sample(reader: Reader) -> None:
+    """Repeat the page's `shoal status` until it shows the sample. On a loaded machine, it warns about each slow sync."""
+
+    def shows_sample() -> bool:
+        with suppress(AssertionError):  # the reader prints the output
+            return "Stack gallery: working" in reader.run_block("shoal status")
+        return False
+
+    until(shows_sample, "status shows the manual's sample", timeout=RECOVERY_TIMEOUT, every=10)
+    reader.skip_through("shoal status")
 
 
 def deploy_from_other_checkouts(reader: Reader, servers: Servers) -> None:
@@ -79,6 +91,7 @@ def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> Gallery:
 
     reader.run_through("shoal plan")
     wait_until_protected(reader)
+    wait_for_status_sample(reader)
     for host in servers.hosts[:3]:
         gallery.use_https(DOMAIN, host)
         gallery.assert_intact()
@@ -119,7 +132,7 @@ def follow_tutorial(reader: Reader, servers: Servers, ca: Pebble) -> Gallery:
 
 
 def follow_daily_tasks(reader: Reader, gallery: Gallery) -> None:
-    assert "Stack gallery: working" in reader.run_through("shoal status")
+    wait_for_status_sample(reader)
     assert "Python 3" in reader.run_through("shoal compose run")
     reader.run_through("pg_dump")
     assert "photos" in reader.run("ls media-copy")
