@@ -64,7 +64,7 @@ def postgres_image() -> bytes:
 
 def postgres_18_image(prefix: Path) -> bytes:
     """Return an image of the conda environment `prefix`, with the volume layout that version 18 introduced."""
-    names = ("postgres", "initdb", "pg_ctl", "pg_isready", "pg_dump", "pg_restore", "psql", "createdb")
+    names = ("postgres", "initdb", "pg_ctl", "pg_isready", "pg_dump", "pg_dumpall", "pg_restore", "psql", "createdb")
     paths = [*(prefix / "bin" / name for name in names), prefix / "share"]
     paths += [prefix / "lib/plpgsql.so", prefix / "lib/dict_snowball.so"]
     return _postgres_image(prefix / "bin", paths, "/var/lib/postgresql", "/var/lib/postgresql/18/docker")
