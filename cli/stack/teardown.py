@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from common.responses.plans import Plan, Step
 
 REMOVAL_POLL_INTERVAL = 0.3  # seconds
-FIRST_POLL_INTERVAL = 0.05  # seconds; it grows with each poll, because most tasks stop within a second
+FIRST_POLL_INTERVAL = 0.02  # seconds; it grows with each poll, because most tasks stop within a second
 CONTAINER_REMOVAL_TIMEOUT = 60.0  # seconds for the node to delete the containers after the last task has stopped
 VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
 
@@ -176,14 +176,11 @@ def _wait_for_tasks_to_stop(
     interval = FIRST_POLL_INTERVAL
     while services:
         filters = {"label": [f"{STACK_LABEL}={stack}"]}
-        existing = client.get("/services", filters=filters, status=True)
-        reasons = {task["ServiceID"]: "" for task in client.get("/tasks", filters=filters)}
-        reasons |= {service["ID"]: service["Health"]["Why"] for service in existing if service.get("Stopped")}
-        remaining = {names[id]: reason for id, reason in reasons.items() if id in names}
-
+        remaining = _find_stopping_services(client, filters, names)
         if remaining.keys() & services:
             deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
-        if client.clock.monotonic() < deadline:
+        stopped = set(services) - remaining.keys()
+        if stopped and client.clock.monotonic() < deadline:
             for id in _find_services_with_containers(client, filters) & names.keys():
                 remaining.setdefault(names[id], "deleting its containers")
 
@@ -195,6 +192,18 @@ def _wait_for_tasks_to_stop(
         services = [service for service in services if service in remaining]
         client.clock.sleep(interval if services else 0)
         interval = min(interval * 1.25, REMOVAL_POLL_INTERVAL)
+
+
+def _find_stopping_services(
+    client: DaemonClient, filters: dict[str, list[str]], names: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the reason, or "", for each service that is being stopped or still has tasks. `names` maps IDs to display names."""
+    existing = client.get("/services", filters=filters, status=True)
+    reasons = {service["ID"]: service["Health"]["Why"] for service in existing if service.get("Stopped")}
+    if names.keys() - reasons.keys():
+        for task in client.get("/tasks", filters=filters):
+            reasons.setdefault(task["ServiceID"], "")
+    return {names[id]: reason for id, reason in reasons.items() if id in names}
 
 
 def _find_services_with_containers(client: DaemonClient, filters: dict[str, list[str]]) -> set[str]:
