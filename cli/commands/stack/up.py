@@ -34,7 +34,6 @@ from cli.stack.compose_import import (
 from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
 from cli.stack.deploy_checks import confirm_project_origin, load_and_announce_project
 from cli.stack.failure_report import format_failure_report
-from cli.stack.logs import StackLogs
 from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
 from cli.stack.moved_tags import deploy_confirming_moved_tags
 from cli.stack.node import DeployTargetNode
@@ -67,6 +66,7 @@ from common.compose.import_choice import IMPORT_PROJECT
 
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
+    from cli.stack.logs import StackLogs
     from common.responses.plans import Plan
 
 
@@ -290,7 +290,7 @@ def _wait_and_follow_logs(client: DaemonClient, deployed: _Deployed, options: Up
     monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=timeout, strict=False)
     _print_addresses(deployed)
     warn_once_started(client, deployed.project.name, () if is_early else monitor.service_names)
-    StackLogs(client, deployed.project.name, deployed.started_at).follow(monitor)
+    _create_stack_logs(client, deployed).follow(monitor)
 
 
 def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
@@ -301,9 +301,15 @@ def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: Up
 
 
 def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed) -> None:
-    logs = StackLogs(client, deployed.project.name, deployed.started_at)
+    logs = _create_stack_logs(client, deployed)
     logs.follow_in_background(DeploymentMonitor(client, deployed.plan))
     warn_once_started(client, deployed.project.name, names=())  # the services may still be starting
+
+
+def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
+    from cli.stack.logs import StackLogs  # importing it first would delay the deploy
+
+    return StackLogs(client, deployed.project.name, deployed.started_at)
 
 
 def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> None:
