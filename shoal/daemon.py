@@ -177,6 +177,9 @@ async def _run_until_signal(work: Awaitable[None]) -> None:
         _raise_user_error(group)
     finally:
         trimmer.cancel()
+        # asyncio closes its wakeup socket before it removes the handlers, so a late signal would log a traceback. The manager
+        # of a killed daemon can get one SIGTERM for each of the daemon's threads.
+        signal.set_wakeup_fd(-1)
 
 
 def _raise_user_error(group: BaseExceptionGroup[BaseException]) -> None:
