@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.api.urls import object_path
+from cli.api.urls import stack_api_path
 from cli.escape import echo, escape_controls_keep_newlines
 from cli.show.revision_source import describe_source
 
@@ -20,12 +20,8 @@ _POLL_INTERVAL = 0.25  # seconds
 _FINAL_LOG_TIMEOUT = 3.0  # seconds; a leader that stops right after the deploy never saves the end of the log
 
 
-def _stack_path(stack: str, action: str = "") -> str:
-    return "/shoal/v1/cluster" + object_path("stacks", stack, action)  # cli/stack/request.py is slow to import
-
-
 def builds_api_path(stack: str) -> str:
-    return _stack_path(stack, "builds")
+    return stack_api_path(stack, "builds")
 
 
 def describe_build_outcome(build: BuildJson) -> str:
@@ -36,7 +32,7 @@ def describe_build_outcome(build: BuildJson) -> str:
 
 def request_poll(client: DaemonClient, stack: str, *, force: bool, approve: bool = False) -> BuildJson | None:
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
-    requested: SyncRequestedJson = client.post(_stack_path(stack, "sync"), force=force, approve=approve)
+    requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), force=force, approve=approve)
     request = requested["Request"]
     while (state := _fetch_state(client, stack))["SyncsServed"] < request:
         client.clock.sleep(_POLL_INTERVAL)
@@ -85,7 +81,7 @@ def plan_for_revision(client: DaemonClient, stack: str, number: int) -> Plan:
     """Return a plan with which a DeploymentMonitor awaits the recorded outcome of the revision's services."""
     from common.compose.service_names import cluster_service_name  # importing it first would delay the build
 
-    deployed: StackDetailJson = client.get(_stack_path(stack), projects=0)
+    deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
     revisions = deployed["Revisions"]
     keys = [key for revision in revisions if revision["Number"] == number for key in revision.get("Progress", ())]
     steps: list[Step] = [

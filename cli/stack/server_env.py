@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
-from cli.api.urls import object_path
+from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import ImportedFile, UnsetReference, as_literal_entries
 from cli.compose.find import ProjectLoader
@@ -60,7 +60,7 @@ class ServerEnvFiles:
         return self._stored
 
     def store(self) -> None:
-        path = "/shoal/v1/cluster" + object_path("stacks", self._stack, "variables")
+        path = stack_api_path(self._stack, "variables")
         for file in self._files:
             if file.values:
                 self._client.post(path, file.build_update(self._stored))

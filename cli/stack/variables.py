@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import object_path
+from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
 from cli.escape import echo, escape_control_chars
@@ -33,7 +33,7 @@ _STATUSES_WITHOUT_VARIABLES = (400, 403, 404)
 
 
 def stored_values_path(stack: str) -> str:
-    return "/shoal/v1/cluster" + object_path("stacks", stack, "variables/values") + "?files=1"
+    return stack_api_path(stack, "variables/values") + "?files=1"
 
 
 def require_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:

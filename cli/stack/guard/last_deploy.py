@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
-from cli.api.urls import CLUSTER_PATH, object_path
+from cli.api.urls import stack_api_path
 from cli.compose.find import COMPOSE_FILE_NAMES
 from cli.stack.guard.files import digest_text
 from cli.stack.guard.settings import Setting, SettingChanges
@@ -56,7 +56,7 @@ class LastDeploy:
     def _stack(self) -> StackDetailJson | None:
         if not self.summary:
             return None
-        stack: StackDetailJson = self._client.get(CLUSTER_PATH + object_path("stacks", self._project.name))
+        stack: StackDetailJson = self._client.get(stack_api_path(self._project.name))
         return stack
 
     @property
