@@ -63,7 +63,9 @@ def check_version_gap(host: str, installed: str, release: str, *, is_upgrade: bo
     old = _parse_version(installed)
     new = _parse_version(release)
     if old and new and old.major == new.major and abs(new.minor - old.minor) > 1:
-        if new > old:
+        if is_supported_skip(installed, release):
+            remedy = "run `shoal cluster upgrade` first"
+        elif new > old:
             remedy = f"upgrade with the client of version {old.major}.{old.minor + 1} first"
         else:
             remedy = "it is newer than this client, so upgrade the client"

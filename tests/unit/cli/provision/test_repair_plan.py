@@ -43,6 +43,7 @@ def test_only_an_upgrade_repairs_0_3_with_0_5(is_upgrade: bool) -> None:
     request = RepairRequest("0.5.0-abc", is_upgrade=is_upgrade)
     _, findings = plan_repairs([debian_host(**NODE, is_broken=True)], request)
     assert (findings == []) == is_upgrade
+    assert all("run `shoal cluster upgrade` first" in finding.text for finding in findings)
 
 
 @pytest.mark.parametrize(
