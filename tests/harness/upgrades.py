@@ -70,7 +70,7 @@ def build_previous_wheel(directory: Path) -> Path:
 
 def write_previous_client(laptop: Laptop, commit: str = PREVIOUS_RELEASE) -> list[str]:
     """Return the command that runs the client of a release."""
-    source = laptop.directory.with_name("previous-client")
+    source = laptop.directory.with_name(f"client-{commit}")
     _extract_release(commit, source)
     return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")
 

@@ -13,7 +13,7 @@ from examples.lab.host import Host
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api
 from tests.harness.load import load
-from tests.harness.release import SKIPPING_RELEASE
+from tests.harness.release import PREVIOUS_RELEASE, SKIPPING_RELEASE
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.upgrades import (
     MANUAL_INSTALL_SCRIPT,
@@ -150,6 +150,20 @@ def test_three_managers_of_0_3_0_skip_a_release_with_a_reverted_node_and_without
         assert current != previous
         assert {*reverted.docker("config", "ls", "--format", "{{.Name}}").split()} == {leader.name, upgraded.name}
         assert "skips" not in run_upgrade(servers.laptop.shoal_command())[1]
+
+
+def test_downgrade_one_release_at_a_time_fails_no_request() -> None:
+    with bare_servers(1) as servers:
+        [host] = servers.hosts
+        create = [*servers.laptop.shoal_command(), "cluster", "create", servers.address(host)]
+        subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
+
+        with undisturbed_service(servers):
+            for commit in (PREVIOUS_RELEASE, SKIPPING_RELEASE):
+                code, _ = run_upgrade(write_previous_client(servers.laptop, commit), "--allow-downgrade")
+                assert code == 0
+
+        assert "shoal.0.3.0" in host.docker("node", "ls")
 
 
 def test_lease_of_a_killed_client_expires() -> None:
