@@ -154,6 +154,7 @@ test-projects:
 test-released:
 	@packaging/setup databases
 	packaging/peer
+	packaging/peer sid
 	ALL_SETUPS=1 $(PYTEST) tests/released
 	$(PY) -m tests.released.replay
 

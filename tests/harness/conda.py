@@ -15,7 +15,8 @@ def find_or_install_program(program: str, package: str) -> str:
 
 def install_package(package: str) -> Path:
     """Install NAME or NAME=VERSION from conda-forge into .venv, unless it is there. Return its prefix."""
-    prefix = REPO / ".venv" / package.replace("=", "-")
+    venv = (REPO / ".venv").resolve()  # installed programs refer to their files by the real path
+    prefix = venv / package.replace("=", "-")
     if not (prefix / "bin").exists():
         assert shutil.which("micromamba"), f"this test needs {package}: put `micromamba` on the PATH"
         command = ["micromamba", "create", "-y", "-q", "-p", str(prefix), "-c", "conda-forge", package]
