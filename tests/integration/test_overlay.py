@@ -1,8 +1,9 @@
 """Tests overlay networks and published ports across lab hosts."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
@@ -92,6 +93,16 @@ def fetch_published_many(lab: ClusterLab, host: Host, port: int, count: int) -> 
     return responses
 
 
+def wait_for_backends(lab: ClusterLab, send_requests: Callable[[], list[str]]) -> None:
+    """Wait until each request reaches another task. A node adds a backend only after the manager lists its task as running."""
+
+    def is_balanced() -> bool:
+        responses = send_requests()
+        return len(set(responses)) == len(responses)
+
+    lab.cluster.until(is_balanced, "the node balances across all tasks")
+
+
 def container_address(host: Host, container: str, network: str) -> str:
     address: str = call_host_api(host, f"/containers/{container}/json")["NetworkSettings"]["Networks"][network][
         "IPAddress"
@@ -108,6 +119,7 @@ def test_every_container_reaches_every_container(lab: ClusterLab) -> None:
         addresses = {key: container_address(host, key[1], "app") for key, host in hosts_by_task.items()}
         names, slots = {f"web-{host.name}" for host in lab.hosts}, [f"{slot}.web" for slot in range(1, 7)]
         for (_, container), host in hosts_by_task.items():
+            wait_for_backends(lab, partial(fetch_each, host, container, *["web"] * 6))
             assert {
                 response.rpartition("-")[0] for response in fetch_each(host, container, *addresses.values())
             } == names
@@ -224,7 +236,7 @@ def test_published_port_is_reachable_on_every_node(lab: ClusterLab) -> None:
     flags = ("--publish", "8080:80", "--constraint", f"node.hostname!={worker2.name}")
     with service(lab, "web", 4, "--replicas", "4", "--replicas-max-per-node", "2", *flags):
         for host in lab.hosts:
-            lab.cluster.until(lambda: fetch_published(lab, host, 8080), f"{host.name} responds")  # noqa: B023
+            wait_for_backends(lab, partial(fetch_published_many, lab, host, 8080, 4))
             responses = Counter(fetch_published_many(lab, host, 8080, 20))
             assert sorted(responses.values()) == [5, 5, 5, 5], responses
             assert "web-" in host.run("curl", "-sS", "--max-time", "3", "http://127.0.0.1:8080/")
