@@ -145,7 +145,8 @@ class SystemdVm:
     def wait(self, old_boot_id: str = "") -> None:
         """Wait until the VM has a boot ID other than `old_boot_id` and systemd has finished starting."""
         until(lambda: self.boot_id() not in ("", old_boot_id), "SSH login succeeds", timeout=_BOOT_TIMEOUT, every=1)
-        assert self.run("sh", "-c", "systemctl is-system-running --wait || systemctl --failed") == "running\n"
+        state = self.run("sh", "-c", "systemctl is-system-running --wait || systemctl status --failed --full || true")
+        assert state == "running\n", state
 
     def copy(self, file: Path) -> str:
         """Copy a file into the VM and return its path there."""
