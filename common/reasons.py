@@ -29,6 +29,7 @@ class Reason(StrEnum):
     NONZERO_EXIT = "nonzero_exit"
     NODE_FAILED = "node_failed"  # the node returned, without a record of the exit
     NODE_SHUT_DOWN = "node_shut_down"  # cleanly; reported after the boot
+    CONTAINER_LOST = "container_lost"  # without an exit, as after a restore of the node's disk
     DEPENDENCY_RESTARTING = "dependency_restarting"  # after a crash, but not in a crash loop
     AWAITS_PROMOTION = "awaits_promotion"  # the update's canary is up
 

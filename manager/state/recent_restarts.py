@@ -79,8 +79,8 @@ def _is_in_slow_crash_loop(service: Service, tasks: list[Task], now: datetime) -
         return False
     if not all(_is_restart(task, successor) for task, successor in pairwise([*failed, current])):
         return False
-    if any(task.status.reason == Reason.NODE_FAILED for task in failed):
-        return False
+    if any(task.status.reason in (Reason.NODE_FAILED, Reason.CONTAINER_LOST) for task in failed):
+        return False  # the application did not exit
 
     uptimes = sorted(task_uptime(service, task) for task in failed)
     median = uptimes[len(uptimes) // 2]

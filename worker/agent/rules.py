@@ -222,7 +222,7 @@ def _advance_without_container(tracked: TrackedTask, now: datetime) -> TaskStatu
     if tracked.should_stop:
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
     if state.order >= TaskState.READY.order:
-        return build_task_status(tracked, TaskState.FAILED, "lost", now, "the task's container no longer exists")
+        return _lost_container_status(tracked, now, "the task's container no longer exists")
     if state.order < TaskState.ACCEPTED.order:
         return build_task_status(tracked, TaskState.ACCEPTED, "accepted", now)
     if state is TaskState.ACCEPTED and tracked.dependencies_ready:
@@ -241,8 +241,12 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if state is TaskState.READY and not tracked.is_start_deferred:
         return build_task_status(tracked, TaskState.STARTING, "starting", now)
     if state is TaskState.RUNNING:
-        return build_task_status(tracked, TaskState.FAILED, "lost", now, "the task's container is not running")
+        return _lost_container_status(tracked, now, "the task's container is not running")
     return None
+
+
+def _lost_container_status(tracked: TrackedTask, now: datetime, error: str) -> TaskStatus:
+    return build_task_status(tracked, TaskState.FAILED, "lost", now, error).with_reason(Reason.CONTAINER_LOST)
 
 
 def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:

@@ -105,12 +105,11 @@ async def test_crashes_of_a_replaced_version_are_omitted(manager: Api) -> None:
     assert await fetch_restarts(manager) is None
 
 
-async def test_power_failures_are_restarts_but_not_a_crash_loop(manager: Api) -> None:
+@pytest.mark.parametrize("reason", [Reason.NODE_FAILED, Reason.CONTAINER_LOST])
+async def test_node_failures_are_restarts_but_not_a_crash_loop(manager: Api, reason: Reason) -> None:
     await deploy_with_history(manager, [60, 60, 60], 15)
     failed = [task for task in manager.store.view().all(Task) if task.status.state is TaskState.FAILED]
-    await manager.store.commit(
-        [PutObject(replace(task, status=task.status.with_reason(Reason.NODE_FAILED))) for task in failed]
-    )
+    await manager.store.commit([PutObject(replace(task, status=task.status.with_reason(reason))) for task in failed])
 
     restarts = await fetch_restarts(manager)
     assert restarts["Count"] == 3

@@ -289,6 +289,16 @@ def test_externally_removed_container_fails_its_task() -> None:
     assert harness.errors["t1"] == "the task's container no longer exists"
 
 
+@pytest.mark.parametrize("found", [{}, {"t1": observed_container()}], ids=["missing", "never started"])
+def test_restored_disk_reports_a_lost_container(found: dict[str, ObservedContainer]) -> None:
+    reconciler = TaskReconciler(found)
+    reconciler.assign(make_assignments(task(state=S.RUNNING)), NOW)
+
+    status = reconciler.take_status_changes()["t1"]
+    assert status.state is S.FAILED
+    assert status.reason == Reason.CONTAINER_LOST
+
+
 @pytest.mark.parametrize("reported_state", [S.ASSIGNED, S.RUNNING])
 def test_a_new_daemon_adopts_running_containers(reported_state: TaskState) -> None:
     harness = ReconcilerHarness({"t1": observed_container(phase=ContainerPhase.RUNNING, pid=7)})
