@@ -104,9 +104,6 @@ class _Generator:
         self._has_local_data = seed % 10 == 6
         self._reads_host_path = seed % 17 in (12, 15)
         self._fields = [field for field in EDITS if field != "storage" or not self._has_local_data]
-        self._omitted = [] if is_virtual else [*VIRTUAL_ACTIONS]
-        if self._has_local_data:
-            self._omitted += MOVING_ACTIONS
         self._is_virtual = is_virtual
         self._builds = is_virtual and seed % 7 == 3
         self._has_proxy = is_virtual and seed % 6 == 5
@@ -122,7 +119,7 @@ class _Generator:
         # Each seed favors some actions and omits others, so that rare pairs meet sooner.
         weights = {action: weight * self._choose(0, 1, 1, 3) for action, weight in ACTIONS.items()}
         weights["deploy"] = ACTIONS["deploy"]
-        weights |= dict.fromkeys(self._omitted, 0)
+        weights |= dict.fromkeys(self._list_omitted_actions(), 0)
 
         steps = [self._edit(field) for field in self._fields if self._choose(True, False)]
         steps.append(f"edit job {self._choose('no', 'no', 'no', 'yes')}")  # a service's mode cannot change later
@@ -150,6 +147,15 @@ class _Generator:
         if self._watches:
             steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
         return [*steps, "heal", "down"]
+
+    def _list_omitted_actions(self) -> list[str]:
+        """An import pins a read-only host path like node-local data, so a sequence with one either imports or moves."""
+        omitted = [] if self._is_virtual else [*VIRTUAL_ACTIONS]
+        if self._has_local_data or (self._reads_host_path and self._imports):
+            omitted += MOVING_ACTIONS
+        elif self._reads_host_path:
+            omitted.append("import")
+        return omitted
 
     def _extend(self, steps: list[str], weights: dict[str, float], length: int) -> None:
         while count_steps(steps) < length:
