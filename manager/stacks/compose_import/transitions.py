@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import ready_timeout
 from common.ids import random_object_id
-from common.model import Node, Service, Task, Volume, VolumeSpec
+from common.model import Node, Service, SlotPin, Task, Volume, VolumeSpec
 from common.model.compose_import import (
     COPYING,
     IMPORTED,
@@ -33,7 +33,7 @@ from manager.stacks.teardown import plan_stack_removal, remove_in_order
 from manager.state import health
 from manager.state.compose_imports import store_import
 from manager.state.progress import is_ready, monitor_deadline
-from manager.state.slot_pins import find_stored_pin, is_pinnable, new_slot_pin, pin_id, written_local_paths
+from manager.state.slot_pins import is_pinnable, new_slot_pin, pin_id, written_local_paths
 from manager.state.slots import NOT_UNBLOCKED, should_task_run
 from manager.state.specs import host_mode_ports
 from manager.state.stop_order import is_stopping, mark_stopped_in_order
@@ -125,11 +125,18 @@ def _publish(view: StoreView, record: ComposeImport) -> list[Change]:
 
 
 def _pin_host_paths(view: StoreView, record: ComposeImport, service: Service) -> Iterator[Change]:
-    """Record where the service's host paths are. Its tasks record only those that they write to, and only if they start."""
+    """Record where the service's host paths are. Its tasks record only those that they write to, and only if they start.
+
+    A removed stack of the same name may have left pins on another node, also for slots that this service does not run yet.
+    """
     paths = written_local_paths(view, service.spec.task_template)
     read_only = sorted(read_only_host_paths(service.spec.task_template))
-    if (paths or read_only) and is_pinnable(service.spec):
-        pin = find_stored_pin(view, service.spec.name, 1) or new_slot_pin(service, 1)
+    if not (paths or read_only) or not is_pinnable(service.spec):
+        return
+
+    pins = {pin.slot: pin for pin in view.find(SlotPin, "service", service.spec.name)}
+    pins.setdefault(1, new_slot_pin(service, 1))
+    for pin in pins.values():
         pin = replace(pin, id=pin_id(pin.spec.name), service_id=service.id, host_paths=paths, imported_paths=read_only)
         yield PutObject(replace(pin, node_id=record.node_id, node_name=record.node_name))
 

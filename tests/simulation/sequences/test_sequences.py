@@ -79,6 +79,9 @@ SEQUENCES = {
     "import next to an earlier stack's volume": (
         "edit uploads web; up; down; edit volume data2; import 0 none 0; import 2 none 0"
     ),
+    "import after an earlier stack's host path": (
+        "edit uploads shared; edit storage host; up; down-volumes; import 0 none 0; down-volumes; import 1 LEADER 4; heal"
+    ),
     "new database volume in a group": "edit uploads shared; edit storage database; up; edit volume data2; planned-up",
     "service rollback after an abandoned update's files": (
         f"edit uploads path; up; {NEXT}; interrupt KILL 0.2 up; edit undo all; up; service-rollback web"

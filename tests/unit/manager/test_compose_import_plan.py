@@ -9,7 +9,7 @@ from common.auth import caller
 from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import Conflict, Forbidden, ShoalError
-from common.model import Cluster, Deployment, Node, PinnedImage, Service, Volume
+from common.model import Cluster, Deployment, Node, PinnedImage, Service, SlotPin, Volume
 from common.model.compose_import import (
     IMPORTED,
     SHOAL_ENGINE,
@@ -20,6 +20,7 @@ from common.model.compose_import import (
     FoundComposeProject,
 )
 from common.protocol.compose_import_api import ImportReport, digest_value
+from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.stacks.compose_import.networks import compare_networks
 from manager.stacks.compose_import.planning import check_nothing_left_behind, describe_possible_projects, plan_import
 from manager.stacks.compose_import.transitions import abandon_import, advance_import
@@ -27,6 +28,7 @@ from manager.stacks.planner import plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
 from manager.state.compose_imports import active_imports, store_import
+from manager.state.slot_pins import new_slot_pin, pin_id
 from manager.state.vault import Vault
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.operations import check_operations_undisturbed
@@ -224,6 +226,22 @@ def test_stopped_project_is_published_without_a_test():
     cluster.advance(10)
     assert active_imports(cluster.view)[0].state == STARTING
     assert [cluster.running(service.id)[0].node_id for service in cluster.view.all(Service)] == ["two", "two"]
+
+
+def test_import_replaces_the_pins_of_a_removed_stack():
+    cluster = new_cluster()
+    found = compose_project(is_running=False, volumes=[PGDATA, ComposeMount(target="/logs", source="/srv/logs")])
+    prepared = prepare(found, db={"volumes": ["pgdata:/data", "/srv/logs:/logs"]})
+    for slot in (1, 2):
+        pin = new_slot_pin(Service(id="removed", spec=prepared.services["db"]), slot)
+        cluster.commit(PutObject(replace(pin, id=pin_id(pin.spec.name), node_id="one", host_paths=["/srv/logs"])))
+
+    cluster.commit(*plan_import(cluster.view, prepared, VAULT).changes)
+    assert find_volume_anchor(cluster.view, "blog_pgdata", "two") is None
+
+    for _ in range(3):
+        cluster.commit(*advance_import(cluster.view, active_imports(cluster.view)[0], ImportReport(is_done=True)))
+    assert [pin.node_id for pin in cluster.view.find(SlotPin, "service", "blog_db")] == ["two", "two"]
 
 
 def test_only_the_accepted_differences_are_imported():
