@@ -138,8 +138,8 @@ def _find_preferred_nodes(
 def find_volume_anchor(view: StoreView, volume: str, node_id: str) -> SlotPin | None:
     """Return a pin that keeps a user of the volume on a node other than `node_id`, which therefore cannot be its primary."""
     for service, mount in services_pinned_to_volume(view, volume):
-        if service.import_node:
-            continue  # its pins can be those of a removed stack, which the import replaces
+        if service.import_node == node_id:
+            continue  # a pin on another node is left from a removed stack, and the import replaces it
         slot = slot_of_volume(view, mount.source, volume)
         for stored in view.find(SlotPin, "service", service.spec.name):
             if slot not in ("", str(stored.slot)):

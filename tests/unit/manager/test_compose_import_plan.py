@@ -242,6 +242,7 @@ def test_import_replaces_the_pins_of_a_removed_stack():
     for _ in range(3):
         cluster.commit(*advance_import(cluster.view, active_imports(cluster.view)[0], ImportReport(is_done=True)))
     assert [pin.node_id for pin in cluster.view.find(SlotPin, "service", "blog_db")] == ["two", "two"]
+    assert find_volume_anchor(cluster.view, "blog_pgdata", "one").node_id == "two"
 
 
 def test_only_the_accepted_differences_are_imported():
