@@ -76,7 +76,9 @@ def check_install(systemd_vm: SystemdVm, directory: Path) -> None:
         "the HAProxy package's own service must be disabled"
     )
     assert "Missing" not in systemd_vm.run("shoald", "setup")
-    assert systemd_vm.run("shoal", "node", "ls", "--format", "{{.Hostname}} {{.Status}}") == "installed Ready\n"
+    wait_for_manager(systemd_vm)
+    status = ["shoal", "node", "ls", "--format", "{{.Hostname}} {{.Status}}"]
+    until(lambda: systemd_vm.run(*status) == "installed Ready\n", "the node has registered", timeout=120, every=1)
     systemd_vm.run("sh", "-ec", IMPORT_IMAGE_SCRIPT)
     systemd_vm.run(
         "shoal", "run", "--detach", "--name", "web", "--restart", "always", "--publish", f"{PORT}:80", "--memory", "64m",
