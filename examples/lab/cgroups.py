@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from examples.lab.processes import Process, wait_for_condition
-from worker.runtime.cgroups import Cgroup, cgroup_hierarchies, read_cgroup_file
+from worker.runtime.cgroups import FREEZE_POLL_INTERVAL, Cgroup, cgroup_hierarchies, read_cgroup_file
 
 
 def cgroup_mounts() -> list[tuple[str, str, str]]:
@@ -69,14 +69,11 @@ class LabCgroup:
 
     def freeze(self) -> None:
         """Freeze all processes and wait until they have stopped."""
-        file, word = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
-        (self.cgroup.controller_dir("freezer") / file).write_text(word)
-        wait_for_condition(self.is_frozen, f"cgroup {self.path} is frozen")
+        polls = self.cgroup.poll_freeze()
+        wait_for_condition(lambda: next(polls), f"cgroup {self.path} is frozen", every=FREEZE_POLL_INTERVAL)
 
     def is_frozen(self) -> bool:
-        if self.hierarchies.version == 2:
-            return "frozen 1" in read_cgroup_file(self.cgroup.controller_dir("freezer") / "cgroup.events")
-        return read_cgroup_file(self.cgroup.controller_dir("freezer") / "freezer.state").strip() == "FROZEN"
+        return self.cgroup.is_fully_frozen()
 
     def thaw(self) -> None:
         self.cgroup.thaw()

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
 _CONTROLLERS = {"cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blkio", "pids", "hugetlb", "rdma", "misc"}
 _CONTROLLERS |= {"net_cls", "net_prio", "perf_event", "name=systemd"}
+
+FREEZE_POLL_INTERVAL = 0.002
+_FIRST_FREEZE_ATTEMPT_POLLS = 50
 
 
 @dataclass(frozen=True)
@@ -93,6 +96,29 @@ class Cgroup:
         """Start freezing all processes; `is_fully_frozen` reports completion. Raises OSError."""
         file, value = ("cgroup.freeze", "1") if self.hierarchies.version == 2 else ("freezer.state", "FROZEN")
         (self.controller_dir("freezer") / file).write_text(value)
+
+    def poll_freeze(self, can_thaw: Callable[[], bool] = lambda: True) -> Iterator[bool]:
+        """Freeze all processes, yielding False until they are frozen and then True. Raises OSError.
+
+        The caller sleeps for `FREEZE_POLL_INTERVAL` after each False, and enforces a timeout.
+
+        On cgroup v1, a freeze deadlocks if one thread waits for another that is already frozen, as in the execve of a multithreaded
+        process. Only a brief thaw resolves that. Each attempt lasts twice as long as the last, so a wait for a slow disk also completes.
+        """
+        polls = _FIRST_FREEZE_ATTEMPT_POLLS
+        while True:
+            for _ in range(polls):
+                if self.is_fully_frozen():
+                    yield True
+                    return
+                self.freeze()  # repeated, because cgroup v1 misses processes forked while freezing
+                yield False
+
+            if self.hierarchies.version == 1 and can_thaw():
+                self.thaw()
+                for _ in range(polls // 10):
+                    yield False
+            polls *= 2
 
     def is_fully_frozen(self) -> bool:
         """Return whether freezing has completed. False for a deleted cgroup, because its processes may have run before they exited."""

@@ -16,14 +16,13 @@ from contextlib import asynccontextmanager, suppress
 from common.errors import ShoalError, Unavailable
 from worker.engine.container.container import Container
 from worker.runtime.base import ExecSpec
-from worker.runtime.cgroups import Cgroup
+from worker.runtime.cgroups import FREEZE_POLL_INTERVAL, Cgroup
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.execs import ExecProcess
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.markers import SUSPENDED_MARKER
 
 MAX_FREEZE_SECONDS = 10
-_FREEZE_POLL_INTERVAL = 0.002
 _THAW_POLL_INTERVAL = 0.02
 _MARKER_FILE = "held"
 _WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do echo "$2" >"$1"; shift 2; done"""
@@ -52,14 +51,18 @@ async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[No
 
 
 async def _freeze(container: Container, group: Cgroup) -> None:
-    (container.bundle / _MARKER_FILE).touch()
+    marker = container.bundle / _MARKER_FILE
+    marker.touch()
     container.frozen_until = float("inf")
-    while not group.is_fully_frozen():
-        try:
-            group.freeze()  # repeated, because cgroup v1 misses processes forked while freezing
-        except OSError:
-            raise Unavailable(f"container {container.name} exited while being paused: try again") from None
-        await asyncio.sleep(_FREEZE_POLL_INTERVAL)
+
+    polls = group.poll_freeze(can_thaw=lambda: not container.suspended)
+    try:
+        while not next(polls):
+            await asyncio.sleep(FREEZE_POLL_INTERVAL)
+            if not marker.exists():  # a stop has thawed it, and nothing would undo another freeze
+                raise Unavailable(f"container {container.name} was stopped while being paused: try again")
+    except OSError:
+        raise Unavailable(f"container {container.name} exited while being paused: try again") from None
 
 
 async def exec_between_freezes(runtime: ConmonRuntime, container: Container, spec: ExecSpec) -> ExecProcess:
