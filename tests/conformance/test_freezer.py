@@ -1,4 +1,4 @@
-"""Tests freezes that race with an execve or a stop, on real cgroups."""
+"""Tests freezes that race with an execve, a stop or fencing, on real cgroups."""
 
 import asyncio
 import itertools
@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import patch
 
 import pytest
 
@@ -30,11 +30,16 @@ FREEZE_COUNT = 200
 
 
 @pytest.fixture
-def group() -> Iterator[LabCgroup]:
-    """Yield a cgroup with a multithreaded process that keeps executing itself."""
+def script() -> str:
+    return EXEC_LOOP
+
+
+@pytest.fixture
+def group(script: str) -> Iterator[LabCgroup]:
+    """Yield a cgroup in which Python runs the script."""
     group = LabCgroup(f"shoal-freezer-{os.urandom(6).hex()}")
     group.create()
-    with subprocess.Popen(group.wrap_command(sys.executable, "-ISc", EXEC_LOOP, leaf=False)) as process:
+    with subprocess.Popen(group.wrap_command(sys.executable, "-ISc", script, leaf=False)) as process:
         try:
             until(group.pids, "the process has joined the cgroup")
             yield group
@@ -89,15 +94,40 @@ async def test_stop_during_a_slow_freeze_leaves_the_container_thawed(
     assert not group.cgroup.is_freeze_requested()
 
 
-async def test_slow_freeze_never_thaws_a_suspended_container(
+async def count_thaws_in_slow_freeze(container: SimpleNamespace) -> int:
+    """Return how often the container is thawed before a freeze of 200 polls completes."""
+    polls = itertools.count()
+    with patch.object(Cgroup, "is_fully_frozen", lambda _: next(polls) > 200), patch.object(Cgroup, "thaw") as thaw:
+        async with freeze_containers([container]):
+            return thaw.call_count
+
+
+@pytest.mark.parametrize("script", ["import signal; signal.pause()"])
+async def test_slow_freeze_without_a_deadlock_is_not_interrupted(container: SimpleNamespace) -> None:
+    assert await count_thaws_in_slow_freeze(container) == 0
+
+
+async def test_deadlock_does_not_thaw_a_suspended_container(
     container: SimpleNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    polls = itertools.count()
-    thaw = Mock()
+    monkeypatch.setattr("worker.runtime.cgroups._has_pending_sigkill", lambda _: True)
     suspend_container(container)
-    with monkeypatch.context() as slow_freeze:
-        slow_freeze.setattr(Cgroup, "is_fully_frozen", lambda _: next(polls) > 200)
-        slow_freeze.setattr(Cgroup, "thaw", thaw)
-        await freeze_briefly(container)
 
-    assert not thaw.called
+    assert await count_thaws_in_slow_freeze(container) == 0
+
+
+@pytest.mark.parametrize("is_suspended", [True, False])
+async def test_watchdog_thaws_a_container_unless_it_is_suspended(
+    group: LabCgroup, container: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, is_suspended: bool
+) -> None:
+    finished = container.bundle / "finished"
+    monkeypatch.setattr(freezer, "_WATCHDOG_SCRIPT", f"{freezer._WATCHDOG_SCRIPT}; touch {finished}")
+    monkeypatch.setattr(freezer, "MAX_FREEZE_SECONDS", 0.01)
+    group.freeze()
+    if is_suspended:
+        suspend_container(container)
+
+    async with freezer._thaw_watchdog([container]):
+        await eventually(finished.exists, "the watchdog has finished")
+
+    assert group.cgroup.is_freeze_requested() == is_suspended

@@ -235,14 +235,14 @@ async def _frozen(runtime: ConmonRuntime, container: Container, *, enabled: bool
         try:
             yield
         finally:
-            if frozen:
+            if frozen and not container.suspended:
                 with suppress(Conflict, NotFound):  # it was already exiting
                     await runtime.resume(container.id)
 
 
 async def _try_freeze(runtime: ConmonRuntime, container: Container) -> bool:
     """Freeze the container and return True on success. Failure is harmless: an exiting container no longer writes."""
-    if not container.running:
+    if not container.running or container.suspended:
         return False
     try:
         await runtime.pause(container.id)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -16,7 +17,7 @@ _CONTROLLERS = {"cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blk
 _CONTROLLERS |= {"net_cls", "net_prio", "perf_event", "name=systemd"}
 
 FREEZE_POLL_INTERVAL = 0.002
-_FIRST_FREEZE_ATTEMPT_POLLS = 50
+_POLLS_PER_DEADLOCK_CHECK = 50
 
 
 @dataclass(frozen=True)
@@ -102,23 +103,29 @@ class Cgroup:
 
         The caller sleeps for `FREEZE_POLL_INTERVAL` after each False, and enforces a timeout.
 
-        On cgroup v1, a freeze deadlocks if one thread waits for another that is already frozen, as in the execve of a multithreaded
-        process. Only a brief thaw resolves that. Each attempt lasts twice as long as the last, so a wait for a slow disk also completes.
+        An execve kills the other threads of its process and waits for them. On cgroup v1, they cannot exit once they are frozen, so the
+        cgroup is thawed until they have. Any other wait keeps it frozen, because a thaw would start more writes to a slow disk.
         """
-        polls = _FIRST_FREEZE_ATTEMPT_POLLS
-        while True:
-            for _ in range(polls):
-                if self.is_fully_frozen():
-                    yield True
-                    return
-                self.freeze()  # repeated, because cgroup v1 misses processes forked while freezing
-                yield False
+        killed_threads: list[str] = []
+        polls = 0
+        while not self.is_fully_frozen():
+            polls += 1
+            if self.hierarchies.version == 1 and polls % _POLLS_PER_DEADLOCK_CHECK == 0:
+                threads = self._list_v1_threads()
+            else:
+                threads = killed_threads
+            killed_threads = [thread for thread in threads if _has_pending_sigkill(thread)]
 
-            if self.hierarchies.version == 1 and can_thaw():
+            if killed_threads and can_thaw():
                 self.thaw()
-                for _ in range(polls // 10):
-                    yield False
-            polls *= 2
+            else:
+                self.freeze()  # repeated, because cgroup v1 misses processes forked while freezing
+            yield False
+        yield True
+
+    def _list_v1_threads(self) -> list[str]:
+        directories = _walk_bottom_up(self.controller_dir("freezer"))
+        return [thread for directory in directories for thread in read_cgroup_file(directory / "tasks").split()]
 
     def is_fully_frozen(self) -> bool:
         """Return whether freezing has completed. False for a deleted cgroup, because its processes may have run before they exited."""
@@ -162,6 +169,19 @@ class Cgroup:
         for mount in self.hierarchies.mount_points():
             with contextlib.suppress(OSError):
                 (mount / self._path).rmdir()
+
+
+def _has_pending_sigkill(thread_id: str) -> bool:
+    """Return whether a thread has been killed, but has not run since."""
+    try:
+        status = Path(f"/proc/{thread_id}/status").read_bytes()
+    except OSError:  # it has exited
+        return False
+    if b"\nState:\tZ" in status:
+        return False
+
+    mask = status.partition(b"\nSigPnd:")[2].split(maxsplit=1)[0]
+    return bool(int(mask, 16) & (1 << (signal.SIGKILL - 1)))
 
 
 def _walk_bottom_up(top: Path) -> Iterator[Path]:

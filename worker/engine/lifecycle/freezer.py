@@ -25,7 +25,7 @@ from worker.runtime.markers import SUSPENDED_MARKER
 MAX_FREEZE_SECONDS = 10
 _THAW_POLL_INTERVAL = 0.02
 _MARKER_FILE = "held"
-_WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do echo "$2" >"$1"; shift 2; done"""
+_WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do [ -e "$3" ] || echo "$2" >"$1"; shift 3; done"""
 
 
 @asynccontextmanager
@@ -35,7 +35,7 @@ async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[No
     Raises Unavailable at the end of the block if one of them did not stay frozen, and TimeoutError if the block takes too long.
     """
     groups = [_cgroup_of(container) for container in containers]
-    async with _thaw_watchdog(groups), asyncio.timeout(MAX_FREEZE_SECONDS):
+    async with _thaw_watchdog(containers), asyncio.timeout(MAX_FREEZE_SECONDS):
         try:
             for container, group in zip(containers, groups, strict=True):
                 await _freeze(container, group)
@@ -110,12 +110,20 @@ def _cgroup_of(container: Container) -> Cgroup:
 
 
 @asynccontextmanager
-async def _thaw_watchdog(groups: Sequence[Cgroup]) -> AsyncIterator[None]:
-    """Run a watchdog that thaws the cgroups after `MAX_FREEZE_SECONDS`, or when the daemon's death closes its stdin."""
-    if not groups:
+async def _thaw_watchdog(containers: Sequence[Container]) -> AsyncIterator[None]:
+    """Run a watchdog that thaws the containers after `MAX_FREEZE_SECONDS`, or when the daemon's death closes its stdin.
+
+    It skips those that are suspended by then.
+    """
+    if not containers:
         yield
         return
-    args = [str(arg) for group in groups for arg in group.thaw_file_and_value]
+
+    args = []
+    for container in containers:
+        file, value = _cgroup_of(container).thaw_file_and_value
+        args += [str(file), value, str(container.bundle / SUSPENDED_MARKER)]
+
     watchdog = await asyncio.create_subprocess_exec(
         "sh", "-c", _WATCHDOG_SCRIPT, "sh", str(MAX_FREEZE_SECONDS), *args,
         stdin=PIPE, stdout=DEVNULL, stderr=DEVNULL, start_new_session=True,

@@ -113,6 +113,8 @@ async def pause(deps: ContainerDeps, container: Container) -> None:
             raise Conflict(f"Container {container.id} is not running")
         if container.paused:
             raise Conflict(f"Container {container.id} is already paused")
+        if container.suspended:
+            raise Conflict(f"Container {container.id} is already paused, until this node reaches its cluster again")
         await deps.runtime.pause(container.id)
         container.set_state(status="paused")
     deps.publish_event(container, "pause")
