@@ -19,7 +19,7 @@ async def test_commit_succeeds_if_container_exits_while_paused() -> None:
         raise Conflict(f"OCI runtime resume failed: the container `{id}` is not running")
 
     runtime: Any = SimpleNamespace(pause=pause, resume=resume)
-    container: Any = SimpleNamespace(id="a", running=True, paused=False, lock=asyncio.Lock())
+    container: Any = SimpleNamespace(id="a", running=True, paused=False, suspended=False, lock=asyncio.Lock())
     async with _frozen(runtime, container, enabled=True):
         steps.append("commit")
     assert steps == ["pause", "commit", "resume"]
