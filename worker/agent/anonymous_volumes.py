@@ -11,17 +11,17 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
-from common.compose.runtime_policy import runtime_policy
-from common.errors import Conflict, NotFound
+from common.errors import NotFound
 from common.model import Task, TaskState, VolumePlacement
 from common.protocol.wire import Assignments
+from common.volume_retention import keeps_anonymous_volumes
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.slot_hostname import derive_slot_hostname
 from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
-from worker.volumes.base import ANONYMOUS_LABEL, FIRST_CREATED
+from worker.volumes.base import ANONYMOUS_LABEL
 from worker.volumes.local import LocalVolumeStore
 
 # the owning slot, and the service version at creation
@@ -42,7 +42,7 @@ class SlotAnonymousVolumes:
         None means that its anonymous volumes are removed with the container, as in Swarm.
         """
         annotations = task.service_annotations or {}
-        if not runtime_policy(annotations).retains_data or task.fresh:
+        if not keeps_anonymous_volumes(task):
             return None
         slot = f"{task.service_id}.{task.slot or task.node_id}"
         labels = {
@@ -87,24 +87,6 @@ class SlotAnonymousVolumes:
         service, _, number = slot.partition(".")
         matches = (c for c in self._containers.list() if c.labels.get(SERVICE_LABEL) == service)
         return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=last_run_key)
-
-    async def remove_container(self, container: Container) -> None:
-        """Remove the container, and any of its volumes that a later task replaced. The latest volumes stay, as in Compose."""
-        slot_mounts = [point for point in container.record.mounts if SLOT_LABEL in point.labels]
-        slot = self._slot_containers(slot_mounts[0].labels[SLOT_LABEL]) if slot_mounts else [container]
-        later = {(p.destination, p.name) for other in slot[slot.index(container) + 1 :] for p in other.record.mounts}
-        await self._containers.remove(container.id, force=True, volumes=True)
-        for point in slot_mounts:
-            successors = {name for path, name in later if path == point.destination} - {point.name}
-            if any(not self._was_moved_here(name) for name in successors):
-                with suppress(NotFound, Conflict):
-                    await self._volumes.remove(point.name)
-
-    def _was_moved_here(self, name: str) -> bool:
-        """Return whether a drain has brought the volume, which is no reason to delete what the slot left here earlier."""
-        with suppress(NotFound):
-            return {FIRST_CREATED, SLOT_LABEL} <= (self._volumes.get(name).labels or {}).keys()
-        return False
 
 
 def find_moved_volumes(task: Task, placements: Iterable[VolumePlacement]) -> dict[str, str]:

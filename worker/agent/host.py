@@ -34,6 +34,7 @@ from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
 from worker.agent.project_mounts import ProjectMountPreparer
+from worker.agent.slot_volume_retention import SlotVolumeRetention
 from worker.agent.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
@@ -83,6 +84,7 @@ class EngineTaskHost:
     def __post_init__(self) -> None:
         self._manual_stops = ManualStopHandler(self.hooks)
         self._slot_volumes = SlotAnonymousVolumes(self.containers, self.volumes)
+        self._retention = SlotVolumeRetention(self.containers, self.volumes)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
         self._container_ids: dict[str, str] = {}
@@ -105,6 +107,7 @@ class EngineTaskHost:
         for id in self._container_ids.values():
             self.hooks.fail_if_interrupted(self.containers.get(id))
             await kill_if_abandoned(self.containers, self.containers.get(id))
+        await self._retention.recover()
         return {task_id: self._inspect(id) for task_id, id in self._container_ids.items()}
 
     async def create_container(self, task: Task, assignments: Assignments) -> ObservedContainer:
@@ -122,6 +125,7 @@ class EngineTaskHost:
         host_config = with_daemon_socket(translate.host_config(task, context), task, self.settings.socket)
         mounts = host_config.mounts or ()
         await self.task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
+        inherited = self._slot_volumes.find_inherited_storage(task, assignments)
         files = self._files.write(task, assignments, node)
         try:
             container = await self.containers.create(
@@ -130,7 +134,7 @@ class EngineTaskHost:
                 host_config,
                 translate.networking_config(task),
                 files,
-                self._slot_volumes.find_inherited_storage(task, assignments),
+                inherited,
                 has_startup_probes=runtime_policy(task.service_annotations).guards_updates,
             )
         except BaseException:
@@ -138,6 +142,7 @@ class EngineTaskHost:
             raise
         self._container_ids[task.id] = container.id
         self._created_versions[task.id] = task.spec_version.index
+        await self._retention.record_creation(container, task, inherited)
         self.task_volumes.request_report()
         if waits_for_running_task(task, assignments):
             await check_container_can_start(self.images, container.record)
@@ -148,6 +153,7 @@ class EngineTaskHost:
         container = self.containers.get(id)
         await wait_for_claim(container)
         await self.task_volumes.wait_for_predecessor(container)
+        await self._retention.record_use(container, is_starting=True)
         await self.lease.admit_task(container)
         version = self._created_versions.pop(task_id, None)
         self._restore_errors[task_id] = await self.synced_mounts.restore_for_new_task(
@@ -177,8 +183,10 @@ class EngineTaskHost:
             container = self.containers.get(self._container_id(task_id))
             async with container.lock:
                 pass  # let a start in progress finish, so that it can be stopped
+            await self._retention.record_use(container)
             await self.hooks.run_pre_stop(container)
             await self.containers.stop_permanently(container.id)
+            await self._retention.trim(container)
             return await self._with_exit_message(self._inspect(self._container_id(task_id)))
         except NotFound:
             return None
@@ -214,7 +222,7 @@ class EngineTaskHost:
     async def remove(self, task_id: str) -> None:
         if (id := self._container_ids.get(task_id)) is not None:
             with suppress(NotFound):
-                await self._slot_volumes.remove_container(self.containers.get(id))
+                await self._retention.remove_container(self.containers.get(id))
             self._container_ids.pop(task_id, None)
             self.hooks.clear_state(id)
         self._forwarded_listeners.pop(task_id, None)

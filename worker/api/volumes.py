@@ -15,7 +15,9 @@ from common.errors import NotFound, Unavailable, Unsupported
 from common.model.base import EngineSpec
 from common.project_paths import stack_of_project_volume
 from common.protocol.references import PruneCandidate, ReferenceQuery
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from common.volume_retention import is_kept_for_service
+from worker.agent.anonymous_volumes import VERSION_LABEL
+from worker.agent.slot_volume_retention import read_slot_volume
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.references import fetch_referenced_names
@@ -141,11 +143,12 @@ class _VolumeEndpoints:
 
 
 def _as_candidate(info: VolumeInfo) -> PruneCandidate | None:
-    """Describe the volume for the manager's reference check. Return None if it is anonymous and no task can inherit it."""
+    """Describe the volume for the manager's reference check. Return None if it is anonymous and no slot uses it."""
     labels = info.labels or {}
     if ANONYMOUS_LABEL not in labels:
         return PruneCandidate(name=info.name)
-    if SLOT_LABEL not in labels or not labels.get(VERSION_LABEL, "").isdecimal():
+    volume = read_slot_volume(info)
+    if not is_kept_for_service(volume) or not labels.get(VERSION_LABEL, "").isdecimal():
         return None
-    service_id = labels[SLOT_LABEL].partition(".")[0]
+    service_id = volume.slot.partition(".")[0]
     return PruneCandidate(name=info.name, service_id=service_id, spec_version=int(labels[VERSION_LABEL]))

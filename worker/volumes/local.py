@@ -221,6 +221,17 @@ class LocalVolumeStore:
                 write_file_atomically(self._directory / name / "volume.json", msgspec.json.encode(info))
             self._volumes[name], self._list_cache = info, None
 
+    async def update_labels(self, name: str, changes: Mapping[str, str | None]) -> None:
+        """Set labels, and remove those whose value is None. After an OSError, the change lasts only until the daemon exits."""
+        async with self._locks[name]:
+            info = self.get(name)
+            merged = {**(info.labels or {}), **changes}
+            labels = {key: value for key, value in merged.items() if value is not None}
+            self._volumes[name] = msgspec.structs.replace(info, labels=labels)
+            self._list_cache = None
+            content = msgspec.json.encode(self._volumes[name])
+            await run_in_thread_shielded(write_file_atomically, self._directory / name / "volume.json", content)
+
     # -- epochs, promotion and demotion
 
     def set_primary_epochs(self, epochs: Mapping[str, int], established: Collection[str] = ()) -> None:
