@@ -203,7 +203,7 @@ class ConmonRuntime:
 
     async def exec(self, id: str, spec: ExecSpec) -> ExecProcess:
         layout = self._layout(id)
-        return await start_exec(self.monitors, await self._oci_runtime_for(layout), layout, spec)
+        return await start_exec(self.monitors, await self._oci_runtime_for(layout), layout, self._cgroup(layout), spec)
 
     async def recover(self, id: str, bundle: Path) -> int | ExitStatus | None:
         """Recover a container after a daemon restart. Return its pid if it is running, its ExitStatus if it exited, or None if unknown."""

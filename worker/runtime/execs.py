@@ -7,14 +7,15 @@ import os
 import shutil
 import signal
 from collections.abc import Callable
-from contextlib import suppress
 
 from common.errors import ShoalError
 from worker.runtime.base import ExecSpec, StdioStreams
+from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.monitor import ConmonLauncher, ConmonSyncPipe, parse_conmon_pid, wrap_with_private_devnull
 from worker.runtime.oci import OciRuntime
 from worker.runtime.process import chown_pipes, on_process_exit, wait_for_exit
+from worker.runtime.process_tree import terminate_process_tree
 from worker.runtime.start_errors import EXEC_ERROR_PREFIX, translate_start_error
 from worker.runtime.streams import ConmonAttachSocket
 
@@ -25,10 +26,11 @@ class ExecProcess:
     `streams` are connected before the process writes any output. `wait()` removes its files.
     """
 
-    def __init__(self, pid: int, streams: StdioStreams, layout: OciBundleLayout) -> None:
+    def __init__(self, pid: int, streams: StdioStreams, layout: OciBundleLayout, cgroup: Cgroup) -> None:
         self.pid = pid
         self.streams = streams
         self._layout = layout
+        self._cgroup = cgroup
 
     async def wait(self) -> int:
         if monitor := self._layout.monitor_pid():
@@ -48,26 +50,34 @@ class ExecProcess:
     def resize(self, height: int, width: int) -> None:
         self._layout.resize_terminal(height, width)
 
+    def is_frozen(self) -> bool:
+        return self._cgroup.is_freeze_requested()
+
     def hang_up(self) -> None:
-        """Send SIGHUP, as a closing terminal does. When the first process exits, the kernel signals the others."""
-        with suppress(ProcessLookupError):
-            os.kill(self.pid, signal.SIGHUP)
+        """Start sending SIGHUP to the process and its descendants, as a closing terminal does."""
+        terminate_process_tree(self.pid, self._cgroup, signal.SIGHUP)
+
+    def kill(self) -> None:
+        """Start killing the process and its descendants. The process is the last to exit."""
+        terminate_process_tree(self.pid, self._cgroup, signal.SIGKILL)
 
 
 async def start_exec(
-    monitors: ConmonLauncher, runtime: OciRuntime, container: OciBundleLayout, spec: ExecSpec
+    monitors: ConmonLauncher, runtime: OciRuntime, container: OciBundleLayout, cgroup: Cgroup, spec: ExecSpec
 ) -> ExecProcess:
     """Start `spec` in the container. Raises the runtime's error, such as CommandStartFailed for a missing executable."""
     layout = OciBundleLayout(container.id, container.execs_dir / spec.id)
     layout.reset_for_next_run()
     try:
-        return await _start(monitors, runtime, layout, spec)
+        return await _start(monitors, runtime, layout, cgroup, spec)
     except BaseException:
         shutil.rmtree(layout.directory, ignore_errors=True)
         raise
 
 
-async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: OciBundleLayout, spec: ExecSpec) -> ExecProcess:
+async def _start(
+    monitors: ConmonLauncher, runtime: OciRuntime, layout: OciBundleLayout, cgroup: Cgroup, spec: ExecSpec
+) -> ExecProcess:
     process = layout.directory / "process.json"
     process.write_text(json.dumps(spec.process))
     program = wrap_with_private_devnull([str(runtime.binary)], tty=spec.tty, stdin=spec.stdin)
@@ -91,7 +101,7 @@ async def _start(monitors: ConmonLauncher, runtime: OciRuntime, layout: OciBundl
             os.close(start_read)
             os.close(start_write)
         try:
-            return ExecProcess(parse_conmon_pid(await sync.read_message(), EXEC_ERROR_PREFIX), streams, layout)
+            return ExecProcess(parse_conmon_pid(await sync.read_message(), EXEC_ERROR_PREFIX), streams, layout, cgroup)
         except BaseException as error:
             streams.close()
             if isinstance(error, ShoalError) and (reason := layout.last_runtime_error()):

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
-import signal
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
@@ -23,6 +20,7 @@ from worker.runtime.execs import ExecProcess
 
 _MAX_OUTPUT_BYTES = 4096
 _MAX_RESULTS = 5
+_FREEZE_CHECK_INTERVAL = 0.1  # seconds
 _DEFAULT_SHELL = ["/bin/sh", "-c"]
 
 
@@ -137,24 +135,33 @@ async def _exec_probe(deps: ContainerDeps, container: Container, spec: ExecSpec,
     handle = await deps.runtime.exec(container.id, spec)
     deps.publish_event(container, f"exec_start: {command}", attributes)
     output = bytearray()
+    exited = asyncio.create_task(_collect_until_exit(handle, output))
     try:
-        async with asyncio.timeout(timeout):
-            await _collect_output(handle, output)
-            exit_code = code = await handle.wait()
+        await _wait_for_probe(handle, exited, timeout)
+        exit_code = code = exited.result()
     except TimeoutError:
-        _kill_probe(handle.pid)
+        exited.cancel()
+        handle.kill()
         exit_code, code = await handle.wait(), -1
         output[:0] = f"Health check exceeded timeout ({_format_duration(timeout)}){': ' if output else ''}".encode()
     finally:
+        exited.cancel()
         handle.streams.close()
     deps.publish_event(container, "exec_die", attributes | {"exitCode": str(exit_code)})
     return code, output.decode(errors="replace")
 
 
-def _kill_probe(pid: int) -> None:
-    """Kill a probe with its children. The runtime gives each exec its own process group, which with crun it does not lead."""
-    with suppress(ProcessLookupError):
-        os.killpg(os.getpgid(pid), signal.SIGKILL)
+async def _wait_for_probe(handle: ExecProcess, exited: asyncio.Task[int], timeout: float) -> None:
+    """Raise TimeoutError once the probe has run for `timeout` seconds. Time in a frozen container does not count."""
+    remaining = timeout
+    while remaining > 0:
+        interval = min(timeout, _FREEZE_CHECK_INTERVAL)
+        await asyncio.wait({exited}, timeout=interval)
+        if exited.done():
+            return
+        if not handle.is_frozen():
+            remaining -= interval
+    raise TimeoutError
 
 
 def _format_duration(seconds: float) -> str:
@@ -165,7 +172,8 @@ def _format_duration(seconds: float) -> str:
     return f"{minutes:.0f}m{rest:g}s" if minutes else f"{rest:g}s"
 
 
-async def _collect_output(handle: ExecProcess, output: bytearray) -> None:
-    """Read the streams to EOF, keeping the start of the output."""
+async def _collect_until_exit(handle: ExecProcess, output: bytearray) -> int:
+    """Read the streams to EOF, keeping the start of the output, and return the exit code."""
     while (chunk := await handle.streams.read()) is not None:
         output += chunk[1][: max(0, _MAX_OUTPUT_BYTES - len(output))]
+    return await handle.wait()

@@ -229,3 +229,18 @@ async def test_container_status_text() -> None:
 def test_timestamps_are_formatted_like_go() -> None:
     assert rfc3339(NOW) == "2024-01-01T00:00:00Z"
     assert rfc3339(None) == "0001-01-01T00:00:00Z"
+
+
+def test_probe_timeout_does_not_run_while_container_is_frozen() -> None:
+    async def probe(loop: VirtualTimeLoop) -> None:
+        handle = Mock(is_frozen=lambda: 1 < loop.time() < 61, wait=AsyncMock(return_value=137))
+        handle.streams.read = loop.create_future
+        deps = Mock(runtime=Mock(exec=AsyncMock(return_value=handle)))
+
+        result = await health_module._exec_probe(deps, Mock(), Mock(process={"args": ["x"]}), 5)
+
+        assert result == (-1, "Health check exceeded timeout (5s)")
+        assert loop.time() == pytest.approx(65, abs=0.5)
+        handle.kill.assert_called_once()
+
+    run(probe)

@@ -1,0 +1,123 @@
+"""Terminates an exec with its descendants, so that the container's PID 1 inherits none of them.
+
+PostgreSQL as PID 1 treats any child that died of a signal as a crashed backend, and many other programs never reap one. Each process
+must therefore be reaped by its own parent. But a shell that has reaped a command starts the next one, as in `a || b` or a loop. So
+the whole tree is held with ptrace, and each parent runs only until it has reaped its children.
+
+A process that PID 1 has already inherited is left running, as in Docker. If a parent never waits for its children, PID 1 still
+inherits them.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from worker.runtime.cgroups import Cgroup
+from worker.runtime.cleanup import signal_process
+from worker.runtime.ptrace import Tracee
+
+_POLL_INTERVAL = 0.002  # seconds
+_FROZEN_POLL_INTERVAL = 0.1  # seconds
+_MAX_POLLS = 2500  # for each wait; a count stretches when the host is overloaded
+_MAX_ROUNDS = 5  # for a parent that starts new children before it reaps the old ones
+
+
+class _ProcessStat(NamedTuple):
+    is_zombie: bool
+    parent: int
+    ignored_signals: int  # a bit mask
+
+
+def terminate_process_tree(pid: int, cgroup: Cgroup, signum: int) -> None:
+    """Start sending `signum` to a process in `cgroup` and to its descendants, children first.
+
+    The work has its own thread, because only the exit of a thread reliably releases the processes that it traces.
+    """
+    terminator = _TreeTerminator(cgroup, signum)
+    threading.Thread(target=terminator.run, args=(pid,), name="terminate-exec", daemon=True).start()
+
+
+class _TreeTerminator:
+    def __init__(self, cgroup: Cgroup, signum: int) -> None:
+        self._cgroup = cgroup
+        self._signum = signum
+        self._held: dict[int, Tracee] = {}
+
+    def run(self, pid: int) -> None:
+        if pid in self._cgroup.pids() and not self._ignores_signal(pid):
+            self._terminate(self._hold_tree(pid))
+
+    def _hold_tree(self, pid: int) -> Tracee:
+        """Stop a process and its descendants. Parents come first, so that no new child is missed."""
+        if pid in self._held:
+            return self._held[pid]
+
+        process = self._held[pid] = Tracee(pid)
+        for _ in self._polls():
+            if process.poll():
+                break
+        for child in self._list_children(pid):
+            self._hold_tree(child)
+        return process
+
+    def _terminate(self, process: Tracee) -> None:
+        self._terminate_children(process)
+        if process.pid in self._cgroup.pids():
+            signal_process(process.pid, self._signum)
+
+        for _ in self._polls():
+            stat = _read_stat(process.pid)
+            process.poll()
+            if stat is None or stat.is_zombie:
+                return
+            process.resume()
+
+    def _terminate_children(self, parent: Tracee) -> None:
+        signaled: set[int] = set()
+        for _ in range(_MAX_ROUNDS):
+            children = [self._hold_tree(pid) for pid in self._list_children(parent.pid) if pid not in signaled]
+            if not children:
+                return
+            for child in children:
+                self._terminate(child)
+                signaled.add(child.pid)
+            self._step_until_reaped(parent, children)
+
+    def _step_until_reaped(self, parent: Tracee, children: list[Tracee]) -> None:
+        for _ in self._polls():
+            for process in (parent, *children):
+                process.poll()
+            stats = filter(None, (_read_stat(child.pid) for child in children))
+            if not any(stat.is_zombie and stat.parent == parent.pid for stat in stats):
+                return
+            parent.step()
+
+    def _list_children(self, parent: int) -> list[int]:
+        """Return the children, except for those that ignore the signal, as they do under `nohup`."""
+        children = (pid for pid in self._cgroup.pids() if (stat := _read_stat(pid)) and stat.parent == parent)
+        return [pid for pid in children if not self._ignores_signal(pid)]
+
+    def _ignores_signal(self, pid: int) -> bool:
+        stat = _read_stat(pid)
+        return stat is not None and bool(stat.ignored_signals & (1 << (self._signum - 1)))
+
+    def _polls(self) -> Iterator[None]:
+        """Yield for each poll of a bounded wait. The wait is suspended while the container is frozen."""
+        for _ in range(_MAX_POLLS):
+            while self._cgroup.is_freeze_requested():
+                time.sleep(_FROZEN_POLL_INTERVAL)
+            yield
+            time.sleep(_POLL_INTERVAL)
+
+
+def _read_stat(pid: int) -> _ProcessStat | None:
+    """Return None if the process has been reaped."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+    return _ProcessStat(is_zombie=fields[0] == b"Z", parent=int(fields[1]), ignored_signals=int(fields[30]))
