@@ -26,6 +26,7 @@ from common.projectfiles.conflicts import check_not_on_nodes
 from common.projectfiles.generation import FileDelivery
 from common.projectfiles.listing import DIRECTORY
 from common.projectfiles.mounts import plan_project_paths
+from common.projectfiles.usage import USAGE_FIELD
 from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH
 from common.text.sizes import format_size
 
@@ -118,7 +119,12 @@ class ProjectFileSender:
         origin = self._node.fetch_stack_summary(self._stack).get("Origin")
         if origin and origin.get("Directory") != self._directory:
             request = {**request, "IsOtherDirectory": True}
-        response: FileCheckJson = self._client.post_compressed(f"{self._files_path}/check", request)
+        try:
+            response: FileCheckJson = self._client.post_compressed(f"{self._files_path}/check", request)
+        except ApiError:
+            if USAGE_FIELD in request:
+                return {}  # the usage is unknown
+            raise
         return response
 
     def upload(self) -> None:

@@ -24,7 +24,7 @@ VOLUME_PRIMARY_PATH = "/shoal/v1/volume-primary"  # on the manager's UNIX socket
 class CheckFilesRequest(Spec, frozen=True, kw_only=True):
     """Lists the files that a deploy would deliver to `volume`. `image` has the deployed files.
 
-    `manifest` is a FilesManifest, and `tracking` is its FileTracking.
+    `manifest` is a FilesManifest, and `tracking` is its FileTracking. With `usage_of`, a subpath or "", the response has only `usage`.
     """
 
     volume: str
@@ -35,6 +35,7 @@ class CheckFilesRequest(Spec, frozen=True, kw_only=True):
     image: str = ""
     has_volume: bool = True
     is_other_directory: bool = False  # the stack was last deployed from another one
+    usage_of: str | None = None
 
 
 class CheckFilesResponse(Spec, frozen=True, kw_only=True):
@@ -43,6 +44,7 @@ class CheckFilesResponse(Spec, frozen=True, kw_only=True):
     - `is_complete`: false if the volume does not exist yet, and from version 0.2.0, which sets only `conflicts` and `kept`.
     - `is_unchanged`: the path has the files of the request's image, and the deploy would not change them.
     - `combined_digest`: for a path without a volume, the digest of the request's files together with the untracked ones that it lacks.
+    - `usage`: see common/projectfiles/usage.py.
     """
 
     conflicts: list[str] = []
@@ -61,3 +63,4 @@ class CheckFilesResponse(Spec, frozen=True, kw_only=True):
     is_complete: bool = False
     is_unchanged: bool = False
     combined_digest: str = ""
+    usage: str = ""

@@ -38,6 +38,7 @@ class FileCheckJson(TypedDict, total=False):
     IsComplete: bool
     IsUnchanged: bool
     CombinedDigest: str
+    Usage: str
 
 
 class MissingContentJson(TypedDict):

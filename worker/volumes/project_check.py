@@ -30,12 +30,16 @@ from worker.runtime.syscalls import open_directory
 from worker.volumes.project_index import list_image
 from worker.volumes.project_record import read_record
 from worker.volumes.project_tree import ProjectTree, read_manifest, scan_image
+from worker.volumes.project_usage import inspect_usage
 from worker.volumes.sync_journal import RestoredProjectTree, read_journal
 
 _MAX_DEPTH = 256  # path components
 
 
 def check_volume(volume: Path, request: CheckFilesRequest) -> CheckFilesResponse:
+    if request.usage_of is not None:
+        return CheckFilesResponse(usage=inspect_usage(volume, request.usage_of))
+
     with open_directory(volume) as root:
         record = read_record(root)
         tree = RestoredProjectTree(root, read_journal(volume))

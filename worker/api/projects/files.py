@@ -124,6 +124,8 @@ class ProjectFileStore:
 
         answer = await self.manager.call("GET", VOLUME_PRIMARY_PATH, name=request.volume)
         node: NodeLocation | None = msgspec.json.decode(answer, type=NodeLocation | None)
+        if node is None and request.usage_of is not None:
+            return CheckFilesResponse()  # without a primary, other nodes may have other data
         if node is None or node.node_id == self.local_node_id():
             return await check_local_volume(self.volumes, request)
 

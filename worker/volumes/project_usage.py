@@ -1,0 +1,75 @@
+"""Decides whether an application has written to a project volume, by comparing it with the record of delivered files."""
+
+from __future__ import annotations
+
+import stat
+from pathlib import Path
+
+from common.limits import MAX_PROJECT_PATH_FILES, MAX_PROJECT_PATH_SIZE
+from common.project_paths import CONTENT_NAME, path_below
+from common.projectfiles.listing import DIRECTORY, Listing
+from common.projectfiles.merge import DeliveredFiles
+from common.projectfiles.tracking import GitStatus
+from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, WRITTEN
+from worker.runtime.syscalls import lstat_without_symlinks, open_directory
+from worker.volumes.project_record import read_record
+from worker.volumes.project_tree import ProjectTree
+
+_BYTECODE_SUFFIX = "/__pycache__"
+
+
+def inspect_usage(volume: Path, subpath: str = "") -> str:
+    """Return what the volume holds at `subpath` (common/projectfiles/usage.py). Blocking."""
+    top = f"{CONTENT_NAME}/{subpath}".removesuffix("/")
+    if not {"", ".", ".."}.isdisjoint(top.split("/")):
+        return UNKNOWN
+    try:
+        with open_directory(volume) as root:
+            return _compare_with_record(root, top)
+    except (OSError, ValueError):
+        return UNKNOWN
+
+
+def _compare_with_record(root: int, top: str) -> str:
+    record = read_record(root)
+    delivered = {
+        name: entry
+        for name, entry in record.files.written.items()
+        if entry.kind != DIRECTORY and path_below(top, name) is not None
+    }
+    is_reliable = record.is_complete and delivered.keys().isdisjoint(record.files.unverified)
+    if not is_reliable or sum(entry.size for entry in delivered.values()) > MAX_PROJECT_PATH_SIZE:
+        return UNKNOWN
+
+    if _has_other_files(root, top, delivered):
+        return WRITTEN
+    tree = ProjectTree(root)
+    if not all(tree.has_content(name, entry) for name, entry in delivered.items()):
+        return WRITTEN
+    return TRACKED if _is_all_tracked(record.files, delivered) else DELIVERED
+
+
+def _has_other_files(root: int, top: str, delivered: Listing) -> bool:
+    """Ignore directories, which runtimes create as mount points. Raises OSError, and ValueError if there are too many entries."""
+    tree = ProjectTree(root)
+    pending = [top]
+    for _ in range(MAX_PROJECT_PATH_FILES):
+        if not pending:
+            return False
+        name = pending.pop()
+        if name in delivered or name.endswith(_BYTECODE_SUFFIX):
+            continue
+        try:
+            status = lstat_without_symlinks(root, name)
+        except FileNotFoundError:
+            continue
+        if not stat.S_ISDIR(status.st_mode):
+            return True
+        pending += tree.children(name)
+    raise ValueError(f"{top} has too many files")
+
+
+def _is_all_tracked(files: DeliveredFiles, delivered: Listing) -> bool:
+    if delivered and not files.manifest.tracking.checkout:  # versions before 0.4.0 did not record it
+        return False
+    return not any(map(GitStatus(files.manifest).is_untracked, delivered))
