@@ -144,7 +144,6 @@ test-servers: setup
 	packaging/peer
 	packaging/peer sid
 	$(PYTEST) tests/servers --ignore tests/servers/aging
-	OLD_RELEASE=bd34eae9 $(PYTEST) tests/integration/test_mixed_versions.py
 
 test-projects:
 	@packaging/setup databases

@@ -61,5 +61,5 @@ def plan_repairs(hosts: Sequence[HostFacts], request: RepairRequest) -> tuple[li
 def _check_reinstallation(facts: HostFacts, request: RepairRequest) -> Iterator[Finding]:
     installed = facts.installed_release
     yield from check_installation(facts)
-    yield from check_version_gap(facts.name, installed, request.release, is_upgrade=request.is_upgrade)
+    yield from check_version_gap(facts.name, installed, request.release)
     yield from check_downgrade(facts.name, installed, request.release, is_allowed=request.allow_downgrade)

@@ -46,26 +46,12 @@ def check_downgrade(host: str, installed: str, release: str, *, is_allowed: bool
         yield Finding(host, f"{problem}: {remedy}, or pass --allow-downgrade", ERROR)
 
 
-def is_supported_skip(installed: str, release: str) -> bool:
-    """Return whether `cluster upgrade` may replace `installed` with `release`, although a minor version lies between them."""
-    old = _parse_version(installed)
-    new = _parse_version(release)
-    if old is None or new is None:
-        return False
-    return old.is_final and (old.major, old.minor) == (0, 3) and (new.major, new.minor) == (0, 5)
-
-
-def check_version_gap(host: str, installed: str, release: str, *, is_upgrade: bool) -> Iterator[Finding]:
-    """Refuse to skip a minor version, in either direction, except for the skip that `cluster upgrade` supports."""
-    if is_upgrade and is_supported_skip(installed, release):
-        return
-
+def check_version_gap(host: str, installed: str, release: str) -> Iterator[Finding]:
+    """Refuse to skip a minor version, in either direction."""
     old = _parse_version(installed)
     new = _parse_version(release)
     if old and new and old.major == new.major and abs(new.minor - old.minor) > 1:
-        if is_supported_skip(installed, release):
-            remedy = "run `shoal cluster upgrade` first"
-        elif new > old:
+        if new > old:
             remedy = f"upgrade with the client of version {old.major}.{old.minor + 1} first"
         else:
             remedy = "it is newer than this client, so upgrade the client"

@@ -13,7 +13,7 @@ from examples.lab.host import Host
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api
 from tests.harness.load import load
-from tests.harness.release import PREVIOUS_RELEASE, SKIPPING_RELEASE
+from tests.harness.release import PREVIOUS_RELEASE
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.upgrades import (
     MANUAL_INSTALL_SCRIPT,
@@ -123,9 +123,9 @@ def test_three_managers_of_the_previous_release_upgrade_under_load_without_a_fai
         assert call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption") == encryption
 
 
-def test_three_managers_of_0_3_0_skip_a_release_with_a_reverted_node_and_without_a_failed_request() -> None:
+def test_upgrade_with_a_reverted_node_fails_no_request() -> None:
     with bare_servers(3) as servers:
-        old_client = write_previous_client(servers.laptop, SKIPPING_RELEASE)
+        old_client = write_previous_client(servers.laptop)
         create = [*old_client, "cluster", "create", *map(servers.address, servers.hosts)]
         subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
         leader, upgraded, reverted = servers.hosts
@@ -134,7 +134,6 @@ def test_three_managers_of_0_3_0_skip_a_release_with_a_reverted_node_and_without
         with undisturbed_service(servers):
             code, output = run_upgrade(write_newer_client(servers.laptop, broken_on=reverted.name), "--timeout=90s")
             assert code == 1
-            assert "This upgrade skips Shoal 0.4.0" in output
             assert "It was reverted, and is healthy again" in output
             assert [running_installation(host) == previous for host in servers.hosts] == [True, False, True]
 
@@ -149,7 +148,6 @@ def test_three_managers_of_0_3_0_skip_a_release_with_a_reverted_node_and_without
         [current] = {running_installation(host) for host in servers.hosts}
         assert current != previous
         assert {*reverted.docker("config", "ls", "--format", "{{.Name}}").split()} == {leader.name, upgraded.name}
-        assert "skips" not in run_upgrade(servers.laptop.shoal_command())[1]
 
 
 def test_downgrade_one_release_at_a_time_fails_no_request() -> None:
@@ -159,7 +157,7 @@ def test_downgrade_one_release_at_a_time_fails_no_request() -> None:
         subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
 
         with undisturbed_service(servers):
-            for commit in (PREVIOUS_RELEASE, SKIPPING_RELEASE):
+            for commit in (PREVIOUS_RELEASE, "4744f510", "bd34eae9"):
                 code, _ = run_upgrade(write_previous_client(servers.laptop, commit), "--allow-downgrade")
                 assert code == 0
 

@@ -21,7 +21,6 @@ from cli.provision.saved_context import record_logins
 from cli.provision.survey import inspect_hosts
 from cli.provision.upgrade.lease import UpgradeLeaseHolder
 from cli.provision.upgrade.rollout import UpgradeRollout, recover_stranded_hosts
-from cli.provision.upgrade.skipped_release import describe_skipped_steps
 from cli.provision.upgrade.survey import NoManagerError, UpgradeSurvey, list_recorded_hosts, survey_upgrade
 from cli.session import CliSession
 
@@ -67,8 +66,6 @@ def upgrade(
     destinations = parse_hosts(hosts) or list_recorded_hosts(session)
     echo(f"Checking {', '.join(map(str, destinations))} for Shoal {bundle.name}\n", err=True)
     inspection = inspect_hosts(destinations)
-    if skipped_steps := describe_skipped_steps(inspection.facts, bundle.name):
-        echo(skipped_steps, err=True)
 
     repair = RepairRequest(bundle.name, allow_downgrade, is_upgrade=True, timeout=seconds)
     if repair_nodes(inspection, bundle, repair, session, dry_run=dry_run, yes=yes):

@@ -102,7 +102,7 @@ def _check_versions(
 ) -> Iterator[Finding]:
     installed = {upgrade.node.id: upgrade.installed_release for upgrade in pending}
     for node in nodes:
-        yield from check_version_gap(node.hostname, node.version, release, is_upgrade=True)
+        yield from check_version_gap(node.hostname, node.version, release)
         if node.id in installed:
             yield from check_downgrade(node.hostname, installed[node.id], release, is_allowed=allow_downgrade)
 

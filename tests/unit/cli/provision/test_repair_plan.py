@@ -39,11 +39,10 @@ def test_repair_neither_downgrades_nor_skips_a_release(release: str, message: st
 
 
 @pytest.mark.parametrize("is_upgrade", [True, False])
-def test_only_an_upgrade_repairs_0_3_with_0_5(is_upgrade: bool) -> None:
-    request = RepairRequest("0.5.0-abc", is_upgrade=is_upgrade)
-    _, findings = plan_repairs([debian_host(**NODE, is_broken=True)], request)
-    assert (findings == []) == is_upgrade
-    assert all("run `shoal cluster upgrade` first" in finding.text for finding in findings)
+def test_repair_does_not_skip_a_release(is_upgrade: bool) -> None:
+    request = RepairRequest("0.6.0-abc", is_upgrade=is_upgrade)
+    _, [finding] = plan_repairs([debian_host(**NODE, is_broken=True)], request)
+    assert "upgrade with the client of version 0.4 first" in finding.text
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,6 @@ from cli.provision.progress import HostProgress
 from cli.provision.upgrade import lease, rollout
 from cli.provision.upgrade.cluster import UpgradingCluster
 from cli.provision.upgrade.plan import find_quorum_problem, plan_upgrades
-from cli.provision.upgrade.skipped_release import describe_skipped_steps
 from cli.provision.upgrade.survey import UpgradeSurvey
 from common.upgrade_lease import LEASE_LABEL
 from tests.unit.cli.provision.fakes import debian_host
@@ -92,18 +91,16 @@ def test_problems_are_found_before_anything_changes(
 @pytest.mark.parametrize(
     ("versions", "release", "is_allowed"),
     [
-        (("0.3.0", "0.3.0"), "0.5.0-a", True),
-        (("0.3.0", "0.4.0"), "0.5.0-a", True),
-        (("0.3.0", "0.5.0"), "0.5.0-a", True),
-        (("0.3.0", "0.2.0"), "0.5.0-a", False),
-        (("0.3.0", "0.3.0.dev20260101000000"), "0.5.0-a", False),
+        (("0.5.0", "0.5.0"), "0.6.0-a", True),
+        (("0.5.0", "0.6.0"), "0.6.0-a", True),
+        (("0.5.0", "0.4.0"), "0.6.0-a", False),
         (("0.2.0", "0.2.0"), "0.4.0-a", False),
         (("0.4.0", "0.4.0"), "0.6.0-a", False),
         (("0.3.0", "0.3.0"), "0.6.0-a", False),
         (("0.5.0", "0.5.0"), "0.3.0-a", False),
     ],
 )
-def test_only_0_3_may_skip_a_release(versions: tuple[str, str], release: str, is_allowed: bool) -> None:
+def test_no_node_may_skip_a_release(versions: tuple[str, str], release: str, is_allowed: bool) -> None:
     nodes = [replace(node, version=version) for node, version in zip(cluster_nodes(1, 1), versions, strict=True)]
     hosts = [installed_host(1, f"{versions[0]}-old")]
 
@@ -112,21 +109,6 @@ def test_only_0_3_may_skip_a_release(versions: tuple[str, str], release: str, is
     errors = [finding.text for finding in findings if finding.severity == ERROR]
     assert (errors == []) == is_allowed
     assert all("only adjacent releases" in error for error in errors)
-
-
-@pytest.mark.parametrize(
-    ("host", "is_printed"),
-    [
-        (installed_host(2, "0.3.0-old"), True),
-        (installed_host(2, "", data_version="0.3.0"), True),
-        (installed_host(2, "0.3.0-old", data_version="0.5.0"), True),
-        (installed_host(2, "0.4.0-old"), False),
-    ],
-    ids=["managed", "manual", "reverted", "adjacent"],
-)
-def test_steps_of_0_4_0_are_printed_while_a_host_skips_it(host: HostFacts, is_printed: bool) -> None:
-    steps = describe_skipped_steps([installed_host(1, "0.5.0-new"), host], "0.5.0-new")
-    assert ("shoal.fence" in steps) == is_printed
 
 
 class SimulatedCluster(UpgradingCluster):
