@@ -27,8 +27,7 @@ from examples.lab.host import REPO, Host
 from examples.lab.layout import Blueprint, Folder
 from tests.harness.lab import ClusterLab
 
-PREVIOUS_RELEASE = "4744f510"  # 0.4.0
-SKIPPING_RELEASE = "bd34eae9"  # 0.3.0, which `cluster upgrade` takes straight to the current version
+PREVIOUS_RELEASE = "e7cec61f"  # 0.5.0
 _PACKAGES = ("shoal", "manager", "worker", "common", "cli")
 _SOURCE_LINK = "etc/shoal-source"  # in a host: the installed source tree
 _START_LOG = "etc/shoal-starts"  # in a host: one JSON line for each interpreter that started

@@ -25,12 +25,12 @@ from tests.harness.sites import Site
 
 pytestmark = pytest.mark.slow
 
-OLD_RELEASE = os.environ.get("OLD_RELEASE", PREVIOUS_RELEASE)  # `make test-servers` also tries 0.3.0
+
 SERVE = ("sh", "-c", "echo started on $NODE; mkdir -p /www; echo $NODE >/www/index.html; exec httpd -f -p 80 -h /www")
 VOLUMES = "/shoal/v1/cluster/volumes"
 
 
-def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost], release: str = OLD_RELEASE) -> None:
+def start_cluster(lab: VersionedLab, old_hosts: list[VersionedHost], release: str = PREVIOUS_RELEASE) -> None:
     for host in old_hosts:
         host.install(release)
     for host in lab.hosts:
@@ -143,27 +143,27 @@ services:
     command: sh -c 'echo stored >/data/page; mkdir /app; ln -s /data /app/storage; exec sleep 9999'
     stop_signal: SIGKILL
     volumes: ["data:/data"]
-    deploy: {placement: {constraints: [node.role==worker]}}
     develop: {watch: [{action: sync, path: ./src, target: /app}]}
 volumes: {data: {}}
 """
 
 
-def test_remote_watch_refuses_only_the_mounts_that_an_old_node_cannot_restore(lab: VersionedLab) -> None:
-    leader, _, worker = lab.hosts
-    with TemporaryDirectory(dir="/dev/shm") as name:  # lab hosts have their own /dev/shm
+def test_remote_watch_refuses_only_the_mounts_that_an_old_node_cannot_restore() -> None:
+    # Lab hosts have their own /dev/shm.
+    with booted_lab(managers=1, workers=0) as lab, TemporaryDirectory(dir="/dev/shm") as name:
+        [node] = lab.hosts
+        start_cluster(lab, [node], "4744f510")  # 0.4.0
         directory = Path(name)
         write_project_file(directory, "compose.yaml", WATCHED_PROJECT)
         write_project_file(directory, "src/storage/page", "local")
-        with running_watch(leader.url, directory, "watch") as read_output:
+        with running_watch(node.url, directory, "watch") as read_output:
             lab.cluster.until_running("watched_web", 1)
             write_project_file(directory, "src/code", "draft")
             lab.cluster.until(lambda: "1 file synced" in read_output(), "the container's own file is synced")
             write_project_file(directory, "src/storage/page", "draft")
             lab.cluster.until(lambda: "could not restore the mount at /data" in read_output(), "the edit is refused")
 
-    assert run_in_task(worker, "watched_web", "cat", "/data/page", "/app/code").split() == ["stored", "draft"]
-    leader.docker("stack", "rm", "watched")
+        assert run_in_task(node, "watched_web", "cat", "/data/page", "/app/code").split() == ["stored", "draft"]
 
 
 def test_network_doctor_finds_no_difference_between_versions(lab: VersionedLab) -> None:

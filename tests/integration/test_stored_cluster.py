@@ -40,7 +40,7 @@ from tests.harness.services import SLEEP
 pytestmark = pytest.mark.slow
 
 DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
-RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510")
+RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510", "e7cec61f")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -377,7 +377,8 @@ def test_backend_behind_a_proxy_can_be_updated(recording: Recording, stored: Sto
     skip_without_service(recording, "forum_app")
     _, objects = msgspec.msgpack.decode(read_backup_snapshot(recording))[:2]
     (recorded,) = (value for kind, value in objects if kind == "Service" and value["Spec"]["Name"] == "forum_app")
-    assert recorded["Policy"]["Backend"]["Frontends"]
+    if recording.directory.name == "cluster-4744f510":  # only 0.4.0 stored this role
+        assert recorded["Policy"]["Backend"]["Frontends"]
 
     stored.wait_for("the proxy runs", lambda: service_containers(stored.manager, "forum_proxy"))
     proxy = service_containers(stored.manager, "forum_proxy")
