@@ -80,6 +80,8 @@ class StatusReport:
         status = self._status
         subject = f"Stack {status['Stack']}" if status["Stack"] else "Cluster"
         title = f"{subject}: {self._paint(_summarize_status(status), status['Level'])}"
+        if any(problem.get("Check") == "store" for problem in status["Problems"]):
+            return [f"{subject}: {self._paint('store unavailable', 'error')} (showing the last known state)"]
         if status["Stack"] and self._maintenance_section():
             title += ", in maintenance"
         if cluster := status["Cluster"]:

@@ -8,20 +8,18 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.errors import Forbidden, NotFound, ShoalError, Unavailable
+from common.errors import Forbidden, NotFound, ShoalError
 from common.model import Network, Node
 from common.net.connect import try_connect
 from common.protocol import doctor, wire
 from common.protocol.checkup import (
     CLUSTER_CHECKUP_PATH,
-    ERROR,
     UNKNOWN,
     CheckupRequest,
     ClusterCheckup,
@@ -36,24 +34,16 @@ from manager.api.base import Endpoints
 from manager.api.data_path.findings import peer_port_finding
 from manager.api.data_path.runner import check_data_path
 from manager.api.web_doctor import check_web_routes
-from manager.auth.ca.authorizer import is_manager_request
+from manager.auth.ca.authorizer import PEER_KEY, is_manager_request
 from manager.context import Context
 from manager.findings.finder import create_finder, list_subjects
 from manager.findings.finding import Finding
+from manager.findings.store import add_store_failure, check_store
 from manager.state.lookup import find_object, node_name, require_object
 from manager.store.base import StoreView
-from manager.store.raft.node import NO_LEADER_MESSAGE
 
-READ_BARRIER_TIMEOUT = 2.0  # seconds
 NodeResponse = wire.NetworkReport | UnreachableNode
 MAX_CONCURRENT_NODES = 50
-NO_LEADER = DoctorFinding(
-    level=ERROR,
-    topic="quorum",
-    text=NO_LEADER_MESSAGE,
-    next="start the managers that are down; if they have new addresses, run `shoal swarm join MANAGER` here; "
-    "if they are permanently lost, see docs/guides/cluster.md on recovering from quorum loss",
-)
 
 
 class DoctorApi(Endpoints):
@@ -61,16 +51,17 @@ class DoctorApi(Endpoints):
         return [web.post(CLUSTER_CHECKUP_PATH, self.run_checks)]
 
     async def run_checks(self, request: web.Request) -> web.Response:
-        """Run all checks. This works without a leader, and reports the missing leader as a finding."""
+        """Run all checks. An unavailable store is reported as a finding."""
         body = await http.read_json(request, CheckupRequest)
-        with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(READ_BARRIER_TIMEOUT):
-                await self._context.store.barrier()
+        store_failure = await check_store(self._context)
         view = self._context.view
         if body.repair and not is_manager_request(request, view):
             raise Forbidden("a worker can only repair itself: run this on a manager to repair all nodes")
         if body.data_path_nodes:
             return http.json_response(await self._verify_data_path(body.data_path_nodes))
+        if store_failure:
+            return http.json_response(await self._check_without_store(request, store_failure))
+
         nodes = [node for node in view.all(Node) if node.status.state != "down"]
         slots = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         web_findings, responses, data_path = await asyncio.gather(
@@ -94,21 +85,24 @@ class DoctorApi(Endpoints):
         names = sorted(map(node_name, checked))
         return http.json_response(ClusterCheckup(nodes=names, findings=findings, unreachable=unreachable))
 
-    async def _check_state(self) -> list[DoctorFinding]:
-        findings = await asyncio.to_thread(self._list_findings, self._context.store.frozen_view())
-        if any(member.leader for member in self._context.group.members()):
-            return findings
-        # Without a leader, the stored reachability of the managers is outdated.
-        return [NO_LEADER, *(finding for finding in findings if finding.topic != NO_LEADER.topic)]
+    async def _check_without_store(self, request: web.Request, failure: Finding) -> ClusterCheckup:
+        """Query no node, because sessions need the store. The caller's node is listed as unreachable, so it checks itself."""
+        peer = request.get(PEER_KEY)
+        node_id = peer.node_id if peer else self._context.node_id
+        findings = await self._check_state(failure)
+        return ClusterCheckup(nodes=[], findings=findings, unreachable={node_id: failure.to_doctor_finding()})
 
-    def _list_findings(self, view: StoreView) -> list[DoctorFinding]:
+    async def _check_state(self, store_failure: Finding | None = None) -> list[DoctorFinding]:
+        return await asyncio.to_thread(self._list_findings, self._context.store.frozen_view(), store_failure)
+
+    def _list_findings(self, view: StoreView, store_failure: Finding | None) -> list[DoctorFinding]:
         """Return the findings and the advice. A check that raises does not hide the others."""
         finder = create_finder(self._context, view)
         checks = [finder.check_cluster, finder.list_advice]
         checks += (partial(finder.check_subject, subject) for subject in list_subjects(view))
 
         def check_cluster(check: Callable[[], list[Finding]]) -> list[DoctorFinding]:
-            return [finding.to_doctor_finding() for finding in check()]
+            return [finding.to_doctor_finding() for finding in add_store_failure(check(), store_failure)]
 
         return [*dict.fromkeys(finding for check in checks for finding in run_doctor_check(check_cluster, check))]
 

@@ -11,7 +11,7 @@ from common.api import http
 from common.api.response_values import optional_struct_json, optional_timestamp_json, timestamp_json
 from common.auth import caller
 from common.compose.service_names import display_service_name
-from common.errors import NotFound
+from common.errors import NotFound, Unavailable
 from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement
 from common.model.stack import ROLLED_BACK
 from common.reasons import ErrorCode
@@ -33,6 +33,7 @@ from manager.dispatcher.request_counts import count_requests
 from manager.findings.finder import Subject, create_finder
 from manager.findings.finding import Category, Finding, SubjectType
 from manager.findings.services import describe_service_state
+from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import replication_lag
 from manager.stacks.builds import describe_sync_failure
@@ -57,25 +58,39 @@ class StatusApi(Endpoints):
         """Return the status of `stack`, or of everything that the caller may see. `requests=1` adds the nodes' request counts."""
         stack_name = request.query.get("stack", "")
         hostnames = public_hostnames(_select_services(self._context.view, stack_name))
-        await self._context.hostname_checker.refresh(self._context.store.view(), hostnames)
+        store_failure, _ = await asyncio.gather(
+            check_store(self._context), self._context.hostname_checker.refresh(self._context.store.view(), hostnames)
+        )
 
         view = self._context.store.view()
         services = _select_services(self._context.view, stack_name)
+        if stack_name and not services:
+            if store_failure:  # the stack may exist
+                raise Unavailable(store_failure.text)
+            raise NotFound(f"nothing found in stack: {stack_name}", ("stack", stack_name), code=ErrorCode.NO_SUCH_STACK)
+
         stacks = _select_stacks(self._context.view, stack_name)
         checked_nodes = 0 if stack_name else view.count(Node)
         if len(services) + checked_nodes <= MAX_INLINE_SERVICES:
-            status = self._status_json(view, services, stacks, stack_name)
+            status = self._status_json(view, services, stacks, stack_name, store_failure)
         else:
             frozen = self._context.store.frozen_view()
-            status = await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name)
+            status = await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name, store_failure)
 
-        if http.query_bool(request, "requests"):
+        if store_failure:
+            _omit_host_ports(status)
+        elif http.query_bool(request, "requests"):
             query_loads = self._context.dispatcher.query_loads
             status["Requests"] = await count_requests(self._context.store.view(), stacks, query_loads)
         return http.json_response(status)
 
     def _status_json(
-        self, view: StoreView, services: Sequence[Service], stacks: Sequence[Stack], stack_name: str
+        self,
+        view: StoreView,
+        services: Sequence[Service],
+        stacks: Sequence[Stack],
+        stack_name: str,
+        store_failure: Finding | None,
     ) -> StatusJson:
         """Build the response. `view` is unrestricted, so only what belongs to `services` and `stacks` may be read from it."""
         finder = create_finder(self._context, view)
@@ -86,6 +101,7 @@ class StatusApi(Endpoints):
         else:
             subjects: list[Subject] = [*services, *stacks, *placements]
             findings = finder.check_applications(subjects)
+        findings = add_store_failure(findings, store_failure)
 
         levels = _service_levels(findings)
         deployed = {stack_name_of(service) for service in services}
@@ -113,10 +129,13 @@ def _select_stacks(view: StoreView, stack_name: str) -> list[Stack]:
 
 def _select_services(view: StoreView, stack_name: str) -> list[Service]:
     services = view.find(Service, "stack", stack_name) if stack_name else view.all(Service)
-    selected = sorted((each for each in services if not each.pending_delete), key=lambda each: each.spec.name)
-    if stack_name and not selected:
-        raise NotFound(f"nothing found in stack: {stack_name}", ("stack", stack_name), code=ErrorCode.NO_SUCH_STACK)
-    return selected
+    return sorted((each for each in services if not each.pending_delete), key=lambda each: each.spec.name)
+
+
+def _omit_host_ports(status: StatusJson) -> None:
+    """Remove the ports for which clients would look up tasks and nodes, because those requests need the store."""
+    for service in status["Services"]:
+        service["Ports"] = [port for port in service["Ports"] if port.get("PublishMode") != "host"]
 
 
 def _service_levels(findings: Sequence[Finding]) -> dict[str, str]:

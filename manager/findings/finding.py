@@ -30,6 +30,7 @@ class Category(Enum):
     FAULT = auto()  # everywhere
     PROGRESS = auto()  # part of every deploy, so it causes no notification
     PROBE = auto()  # everywhere, but `status` has the notifier's last poll, whereas `doctor` queries the nodes
+    OUTAGE = auto()  # everywhere but in notifications, which need a working store
     ADVICE = auto()  # nothing has failed, so only `doctor` reports it
 
 
@@ -92,6 +93,7 @@ class Kind(Enum):
     PROBED_BACKUPS = KindSpec(SubjectType.NODE, "backups", "backups", BACKUPS, category=Category.PROBE)
     PROBED_EXPIRY = KindSpec(SubjectType.NODE, "certificates", "certificates", CERTIFICATES, category=Category.PROBE)
 
+    STORE = KindSpec(SubjectType.CLUSTER, "store", "quorum", category=Category.OUTAGE)
     MANAGERS = KindSpec(SubjectType.CLUSTER, "quorum", "quorum", QUORUM)
     EXPIRY = KindSpec(SubjectType.CLUSTER, "certificates", "certificates", CERTIFICATES)
     REGISTRY_CREDENTIALS = KindSpec(SubjectType.CLUSTER, "accounts", "accounts", ACCOUNTS)

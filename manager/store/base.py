@@ -214,6 +214,9 @@ class Store(Protocol):
     async def barrier(self) -> None:
         """Wait until the view includes everything that any manager committed before the call. Raises Unavailable."""
 
+    async def check_available(self, timeout: float) -> None:
+        """Act like `barrier`, but raise the backend's error within `timeout` seconds if changes cannot be committed."""
+
     def is_leader(self) -> bool: ...
 
     def term(self) -> int:

@@ -46,6 +46,12 @@ class ConsensusLog(Protocol):
     async def barrier(self) -> None:
         """Wait until this replica has applied everything committed anywhere before the call. Raises Unavailable."""
 
+    async def check_available(self, timeout: float) -> None:
+        """Act like `barrier`, and also check that the backend accepts entries, without committing one.
+
+        Waits up to `timeout` seconds for an election. Raises the backend's error, such as Unavailable or NoSpace.
+        """
+
     def is_leader(self) -> bool: ...
 
     def term(self) -> int:

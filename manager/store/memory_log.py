@@ -47,6 +47,9 @@ class InMemoryConsensusLog:
         if self._machine is None:
             raise Unavailable("cannot read the committed state: the log is closed")
 
+    async def check_available(self, timeout: float) -> None:
+        await self.barrier()
+
     def is_leader(self) -> bool:
         return self._machine is not None
 

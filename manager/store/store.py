@@ -163,6 +163,9 @@ class StateStore:
     async def barrier(self) -> None:
         await self._log.barrier()
 
+    async def check_available(self, timeout: float) -> None:
+        await self._log.check_available(timeout)
+
     def is_leader(self) -> bool:
         return self._log.is_leader()
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from common.errors import Conflict, Unavailable
+from common.errors import Conflict, NoSpace, Unavailable
 from manager.store.log import ConsensusLog
-from tests.harness.etcd import shared_etcd_cluster
+from tests.harness.etcd import etcd, shared_etcd_cluster
 from tests.harness.logs import LOG_KINDS, Recorder, etcd_log, log_opener, raft, run_and_propose
 from tests.harness.wait import eventually
 
@@ -95,6 +95,38 @@ async def test_barrier_waits_for_earlier_commits(open_log: LogOpener) -> None:
         await proposal
         await asyncio.gather(*(log.barrier() for _ in range(10)))
         assert machine.data == [b"x"]
+
+
+async def test_availability_check_commits_nothing(open_log: LogOpener) -> None:
+    log, machine = open_log(), Recorder()
+    async with log.run(machine):
+        await log.check_available(60)
+        await log.propose(b"x")
+        await log.check_available(60)
+        await log.barrier()
+    assert machine.data == [b"x"]
+    with pytest.raises(Unavailable):
+        await log.check_available(60)
+
+
+async def test_availability_check_names_a_full_or_stopped_etcd() -> None:
+    with etcd() as cluster:
+        (member,) = cluster.members
+        member_id = member.call("/v3/maintenance/status", {})["header"]["member_id"]
+        alarm = {"memberID": member_id, "alarm": "NOSPACE"}
+        log = etcd_log(cluster.urls, "/shoal")
+        async with log.run(Recorder()):
+            member.call("/v3/maintenance/alarm", alarm | {"action": "ACTIVATE"})
+            with pytest.raises(NoSpace, match="etcdctl alarm disarm"):
+                await log.check_available(60)
+            await log.barrier()
+
+            member.call("/v3/maintenance/alarm", alarm | {"action": "DEACTIVATE"})
+            await log.check_available(60)
+
+            member.kill()
+            with pytest.raises(Unavailable, match=f"etcd at {member.url} is unavailable"):
+                await log.check_available(0.2)
 
 
 async def test_closed_log_rejects_proposals_and_barriers(open_log: LogOpener) -> None:

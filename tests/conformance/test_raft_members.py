@@ -185,6 +185,18 @@ async def test_a_removal_that_would_lose_the_quorum_is_refused(group: RaftGroup,
     await group.write("a", b"two are left")
 
 
+async def test_availability_check_fails_only_without_a_quorum(group: RaftGroup, network: Network) -> None:
+    await group.bootstrap("a", "b", "c")
+    leader = await group.leader()
+    follower, _ = await group.followers()
+    network.cut = {leader}
+
+    during_election = asyncio.create_task(group.logs[follower].check_available(60))
+    with pytest.raises(Unavailable, match="does not have a leader"):
+        await group.logs[leader].check_available(0.1)
+    await during_election
+
+
 async def test_graceful_stop_transfers_leadership_immediately(group: RaftGroup) -> None:
     await group.bootstrap("a", "b", "c")
     term = group.logs["a"].stats().term

@@ -63,6 +63,7 @@ class EtcdClient:
         self._timeout = timeout
         self._url_index = 0
         self._cluster_id = 0
+        self._last_failure = ""  # why the latest attempt of any request failed
 
     async def __aenter__(self) -> Self:
         connector = TCPConnector(ssl=self._context if self._context is not None else True, limit=0)
@@ -151,12 +152,16 @@ class EtcdClient:
         while True:
             url = self._urls[self._url_index]
             try:
-                return await self._attempt(url + path, data, kind)
+                response = await self._attempt(url + path, data, kind)
             except (ClientError, OSError, TimeoutError, _RetryableError) as error:
                 self._switch_member(url)
+                self._last_failure = str(error)
                 tries += 1
                 if loop.time() >= deadline:
-                    raise self._unavailable_error(error) from None
+                    raise self.unavailable_error() from None
+            else:
+                self._last_failure = ""
+                return response
             if tries % len(self._urls) == 0:
                 await asyncio.sleep(RETRY_DELAY)
 
@@ -184,8 +189,8 @@ class EtcdClient:
         if self._urls[self._url_index] == url:
             self._url_index = (self._url_index + 1) % len(self._urls)
 
-    def _unavailable_error(self, error: Exception) -> Unavailable:
-        reason = str(error) or type(error).__name__
+    def unavailable_error(self) -> Unavailable:
+        reason = self._last_failure or "timed out"
         return Unavailable(
             f"etcd at {', '.join(self._urls)} is unavailable ({reason}): check that it is running and has a quorum"
         )
@@ -200,7 +205,9 @@ def _parse_error(body: bytes) -> Exception:
     if failure.code == _OUT_OF_RANGE and "compacted" in text:
         return RevisionCompacted()
     if failure.code == _RESOURCE_EXHAUSTED and "space exceeded" in text:
-        return NoSpace("etcd database is full: compact and defragment it, or raise its quota")
+        return NoSpace(
+            "etcd database is full: compact and defragment it, or raise its quota, and then run `etcdctl alarm disarm`"
+        )
     if failure.code == _RESOURCE_EXHAUSTED and "larger than max" in text:
         return _ResponseTooLarge()
     if failure.code in _PERMANENT_ERRORS:

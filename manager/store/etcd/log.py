@@ -25,6 +25,7 @@ from manager.store.etcd.compactor import EtcdLogCompactor
 from manager.store.etcd.election import EtcdLeaderElection
 from manager.store.etcd.keys import EtcdKeyLayout
 from manager.store.etcd.proposer import EtcdLogProposer
+from manager.store.etcd.wire import compare_create_revision, put_op
 from manager.store.log import ReplicatedStateMachine, not_leader_error
 from manager.store.raft.membership import ConsensusMember
 
@@ -42,6 +43,7 @@ class EtcdLogOptions(msgspec.Struct, frozen=True):
 
 
 class _Components(msgspec.Struct, frozen=True):
+    client: EtcdClient
     election: EtcdLeaderElection
     proposer: EtcdLogProposer
     barriers: EtcdReadBarriers
@@ -92,7 +94,7 @@ class EtcdLog:
                         tasks += [
                             group.create_task(coro) for coro in (election.run(barriers.barrier), compactor.run(applier))
                         ]
-                        self._components = _Components(election, proposer, barriers, compactor)
+                        self._components = _Components(client, election, proposer, barriers, compactor)
                         yield
                     finally:
                         self._components = None
@@ -112,6 +114,17 @@ class EtcdLog:
 
     async def barrier(self) -> None:
         await self._require_components().barriers.barrier()
+
+    async def check_available(self, timeout: float) -> None:
+        client = self._require_components().client
+        # The comparison never holds, so nothing is written. A full etcd rejects the txn anyway, although it still serves reads.
+        never = compare_create_revision(self._keys.head, -1)
+        try:
+            async with asyncio.timeout(timeout):
+                await client.txn([never], [put_op(self._keys.head, b"")])
+                await self.barrier()
+        except TimeoutError:
+            raise client.unavailable_error() from None
 
     def set_snapshot_policy(self, every: int, older: int) -> None:
         """Take a snapshot every `every` entries. `older` is ignored, because etcd retains only the newest snapshot."""

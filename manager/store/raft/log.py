@@ -83,6 +83,9 @@ class RaftLog:
     async def barrier(self) -> None:
         await self._require_node().barrier()
 
+    async def check_available(self, timeout: float) -> None:
+        await self._require_node().check_available(timeout)
+
     def set_snapshot_policy(self, every: int, older: int) -> None:
         """Take a snapshot every `every` entries, and retain `older` snapshots in addition to the newest."""
         self._require_node().set_snapshot_policy(every, older)

@@ -86,6 +86,7 @@ class RaftNode:
         self._resume_ticks = asyncio.Event()
         self._stopping = False
         self._failure: Exception | None = None
+        self._disk_full_message = ""
         self._applied = core.state.log.delivered
         self._proposals = PendingProposals(options.observe)
         self._barriers = PendingLinearizableReads()
@@ -127,6 +128,16 @@ class RaftNode:
             async with asyncio.timeout(self._options.timeout_ticks * self._options.tick):
                 await future
         except TimeoutError:
+            raise Unavailable(NO_LEADER_MESSAGE) from None
+
+    async def check_available(self, timeout: float) -> None:
+        """See `ConsensusLog.check_available`."""
+        try:
+            async with asyncio.timeout(timeout):
+                await self.barrier()
+        except (TimeoutError, Unavailable):
+            if self._disk_full_message:  # the driver serves no reads while it retries a write
+                raise NoSpace(self._disk_full_message) from None
             raise Unavailable(NO_LEADER_MESSAGE) from None
 
     def set_snapshot_policy(self, every: int, older: int) -> None:
@@ -286,9 +297,11 @@ class RaftNode:
             try:
                 await asyncio.get_running_loop().run_in_executor(self._disk, self._storage.save, ready)
             except NoSpace as error:
+                self._disk_full_message = error.message
                 self._proposals.fail(error)
                 await asyncio.sleep(self._options.tick)
             else:
+                self._disk_full_message = ""
                 return True
         return False
 

@@ -45,6 +45,9 @@ class _SimulatedStore:
     async def barrier(self) -> None:
         pass
 
+    async def check_available(self, timeout: float) -> None:
+        pass
+
     def watch(self) -> None:
         """Return no events: the dispatcher subscribes, but never runs."""
 

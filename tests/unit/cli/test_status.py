@@ -141,3 +141,9 @@ def test_foreground_reports_each_failure_once_despite_api_errors(
     responses = [{"Problems": []}, ApiError(503, "no leader"), failing, failing, CliError("disconnected")]
     warn_until_disconnected(Mock(clock=time, get=Mock(side_effect=responses)), "shop", ())
     assert capsys.readouterr().err == "WARNING: requests fail\n"
+
+
+def test_heading_marks_the_report_as_outdated_if_the_store_is_unavailable() -> None:
+    problem = {"Level": "error", "Check": "store", "Text": "store unavailable: etcd is full", "Remedy": ""}
+    heading, *_ = StatusReport(report("error", Problems=[problem]), {}).lines()
+    assert heading.endswith(": store unavailable (showing the last known state)")

@@ -4,10 +4,12 @@ import asyncio
 import socket
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
+from common.errors import Unavailable
 from common.model import (
     Node,
     NodeDescription,
@@ -107,9 +109,11 @@ async def test_quorum_risk_is_reported(nodes: list[Node], level: str, text: str)
 
 
 async def test_missing_leader_is_an_error(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manager.context.group, "members", list)
-    (finding,) = (await manager.post(CLUSTER_CHECKUP_PATH, {}))["findings"]
-    assert (finding["level"], finding["text"]) == (ERROR, NO_LEADER_MESSAGE)
+    monkeypatch.setattr(manager.store, "check_available", AsyncMock(side_effect=Unavailable(NO_LEADER_MESSAGE)))
+    report = await manager.post(CLUSTER_CHECKUP_PATH, {})
+    (finding,) = report["findings"]
+    assert [*report["silent"]] == [manager.context.node_id], "the caller must check its own node"
+    assert (finding["level"], finding["text"]) == (ERROR, f"store unavailable: {NO_LEADER_MESSAGE}")
 
 
 @pytest.mark.parametrize(

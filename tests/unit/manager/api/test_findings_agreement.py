@@ -8,11 +8,13 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from common.auth.caller import Caller
+from common.errors import NoSpace
 from common.model import Node, Receiver, ReceiverSpec, Task, TaskState, TaskStatus, VolumePlacement
 from common.model.volume_placement import VolumePlacementSpec
 from common.protocol import wire
@@ -142,6 +144,23 @@ async def test_all_reports_agree_and_clear_together(manager: Api, kind: Kind) ->
     assert await read_status(manager) == set()
     assert await read_doctor(manager) == set()
     assert await read_alerts(manager, recorder) == set()
+
+
+async def test_unavailable_store_is_reported_to_everyone(manager: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager.store, "check_available", AsyncMock(side_effect=NoSpace("etcd is full")))
+    async with injected(manager, Kind.MANAGERS, AlertRecorder(manager.context)):
+        assert not any("one more failure" in text for _, text, _ in await read_status(manager))
+
+    status = await read_status(manager)
+    assert [(level, text) for level, text, _ in status] == [("error", "store unavailable: etcd is full")]
+    assert await read_doctor(manager) == status
+    assert await read_status(manager, stack="shop") == status
+    assert await read_status(manager, headers=forwarded_headers(Caller("bob", "deploy", ("shop",)))) == status
+
+    report = await manager.get(PATH, stack="shop", requests="1")
+    assert (report["Level"], len(report["Services"])) == ("error", 1)
+    assert "Requests" not in report
+    assert (await manager.call("GET", PATH, stack="unknown"))[0] == 503
 
 
 class ProbedNodes:
