@@ -13,6 +13,7 @@ from common.model import Cluster, Network, NetworkSpec
 from common.model.network import ENCRYPTED
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.ownership import is_owned_by_other_stack
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import diff_structs
 from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
@@ -26,8 +27,8 @@ def plan_network(
 ) -> ObjectDeployPlan:
     """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
 
-    Raises ComposeError if the network belongs to another stack. An existing network with different settings is also an error, unless
-    `keep` is set. Errors from `check_network` propagate.
+    Raises ComposeError if another stack owns a network that is named after this one. An existing network with different settings is
+    also an error, unless `keep` is set. Errors from `check_network` propagate.
 
     In `compose_mode`, a new network is attachable by default, as with Docker Compose. An existing one keeps its setting.
     """
@@ -51,6 +52,8 @@ def plan_network(
     if not keep:
         _check_same_settings(cluster_settings(view), f"networks.{key}", existing.spec, spec)
         desired = _with_requested_encryption(desired, spec)
+    if is_owned_by_other_stack(view, existing, stack):
+        return ObjectDeployPlan(step)
     if desired == existing.spec and not existing.pending_delete:
         return ObjectDeployPlan(step)
     updated = replace(existing, spec=desired, pending_delete=False)

@@ -43,6 +43,7 @@ from manager.stacks.rollback import find_migrations, find_skipped_migrations, re
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.serving import find_service_sources
+from manager.stacks.shared_volumes import find_second_data_stores, foreign_volume_warnings
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.update_warnings import inferred_order_warnings, update_config_warnings
 from manager.stacks.volumes import plan_new_volumes
@@ -105,6 +106,8 @@ def plan_deploy(
     )
     if planner.errors:
         raise DeployRejected(planner.errors)
+    if not restored and (conflicts := [*find_second_data_stores(view, name, prepared.services)]):
+        raise DeployRejected(conflicts)
     if restored:
         planner.changes = release_restored_services(planner.planned_view, planner.changes)
     planner.changes, maintenance_notes = carry_over_maintenance(view, planner.planned_view, name, planner.changes)
@@ -126,7 +129,7 @@ def plan_deploy(
     revised = record_reported_notes(planner.planned_view, revised, prepared.services)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
-    notes += volume_warnings.foreign_volume_warnings(view, name, prepared.services)
+    notes += foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
     notes += maintenance_notes
     notes += update_config_warnings(prepared)

@@ -17,10 +17,13 @@ from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.model import Config, ConfigSpec, Secret, SecretSpec
 from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.ownership import is_owned_by_other_stack
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import FieldChange, diff_structs
+from manager.state.references import find_references
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
+from manager.store.resource_keys import ResourceKind
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.secrets_configs import check_config, check_secret
 
@@ -31,7 +34,7 @@ _MAX_NAME_LENGTH = 64
 class SecretOrConfigKind(NamedTuple):
     """The differences between secrets and configs. `seal` prepares a spec for storage; `data` returns the plaintext."""
 
-    name: str
+    name: ResourceKind
     object_type: type[Any]
     spec: type[Any]
     check: Callable[[Any], None]
@@ -69,7 +72,7 @@ def plan_secret_or_config(
     if existing is None:
         return ObjectDeployPlan(replace(step, action="create"), (new,))
     if kind.data(existing) != data or existing.spec.templating != spec.templating:
-        if existing.spec.labels.get(STACK_LABEL) != stack:
+        if not _can_replace(view, kind, existing, stack):
             raise ComposeError(
                 f"{kind.name}s.{key}",
                 f"{kind.name} {spec.name} already exists with different content and does not belong to this stack: "
@@ -79,11 +82,22 @@ def plan_secret_or_config(
         return ObjectDeployPlan(
             replace(step, action="update", fields=[changed]), (PutObject(mark_superseded(existing)), new)
         )
+    if is_owned_by_other_stack(view, existing, stack):
+        return ObjectDeployPlan(step)
     if existing.spec.labels == spec.labels and not existing.pending_delete:
         return ObjectDeployPlan(step)
     fields = diff_structs(SecretSpec(labels=existing.spec.labels), SecretSpec(labels=spec.labels))
     updated = replace(existing, spec=replace(existing.spec, labels=spec.labels), pending_delete=False)
     return ObjectDeployPlan(replace(step, action="update", fields=fields), (PutObject(updated),))
+
+
+def _can_replace(view: StoreView, kind: SecretOrConfigKind, existing: SecretOrConfig, stack: str) -> bool:
+    """Return whether the stack may store other content under the name. A name is free once its owner has removed the object for good."""
+    owner = existing.spec.labels.get(STACK_LABEL, "")
+    if not is_owned_by_other_stack(view, existing, stack):
+        return bool(owner)
+    is_needed = any(reference.stack == owner for reference in find_references(view, kind.name, existing.id))
+    return existing.pending_delete and not is_needed
 
 
 def mark_superseded(file: Any) -> Any:

@@ -1,15 +1,12 @@
-"""Warns at deploy time about data that cannot move to another node with its service, or that another stack uses."""
+"""Warns at deploy time about data that cannot move to another node with its service."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from common.compose.names import STACK_LABEL
-from common.model import Node, Service, ServiceSpec
-from common.model.list_index import find_entries
+from common.model import Node, ServiceSpec
 from common.model.shared import Mount
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.lookup import redact_if_hidden
 from manager.state.slot_pins import is_pinnable, written_local_paths
 from manager.store.base import StoreView
 
@@ -47,42 +44,6 @@ def _bind_mount_warnings(
                 f"service {key}: the writable bind mount {path} pins it to one node. {advice}. If all nodes "
                 f"share the path, run `shoal swarm update --shared-paths {path}`"
             )
-
-
-def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> Iterable[str]:
-    """Warn about each volume that another stack mounts too, except for external volumes that this stack only reads."""
-    warnings: dict[str, str] = {}
-    for key, spec in services.items():
-        for mount in _mounts(spec):
-            if (
-                mount.type != "volume"
-                or mount.anonymous
-                or "{{" in mount.source
-                or (mount.external and mount.read_only)
-            ):
-                continue
-            if mount.source not in warnings and (owner := _describe_other_stack(view, stack, mount.source)):
-                access = "reads" if mount.read_only else "writes to"
-                warnings[mount.source] = (
-                    f"service {key} {access} volume {mount.source}, which {owner} uses too. For separate data, give the "
-                    "volume another `name`, or none"
-                )
-    return warnings.values()
-
-
-def _describe_other_stack(view: StoreView, stack: str, volume: str) -> str:
-    """Name the other stack that has mounted the volume longest, or return "". A stack that only borrows it does not count."""
-    for service in view.find(Service, "volume", volume):
-        other = service.spec.labels.get(STACK_LABEL, stack)
-        if other == stack or service.pending_delete:
-            continue
-        if any(not mount.external for mount in find_entries(_mounts(service.spec), _mount_source, volume)):
-            return redact_if_hidden(view, service, f"stack {other}")
-    return ""
-
-
-def _mount_source(mount: Mount) -> str:
-    return mount.source
 
 
 def _mounts(spec: ServiceSpec) -> Sequence[Mount]:

@@ -39,7 +39,11 @@ _OPTION = re.compile(r"(?<!\S)-[\w-]+")
 
 def must_run_alone(spec: ServiceSpec) -> bool:
     """Return whether the service is certainly a data store, queue worker or scheduler. A name proves nothing: `jobs` may be a site."""
-    return _image_name(spec) in DATA_STORE_IMAGES or _publishes_only_data_ports(spec) or _runs_only_worker(spec)
+    return is_data_store(spec) or _runs_only_worker(spec)
+
+
+def is_data_store(spec: ServiceSpec) -> bool:
+    return _image_name(spec) in DATA_STORE_IMAGES or _publishes_only_data_ports(spec)
 
 
 def _publishes_only_data_ports(spec: ServiceSpec) -> bool:
