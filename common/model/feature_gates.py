@@ -60,6 +60,7 @@ COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack 
 HOST_PATH_REPORTS = "host path reports"  # an older node would drop `Assignments.host_paths`
 HEALTH_URL = "health URL"  # an older manager or node would drop `WebSettings.health_port`
 SYNC_JOURNALS = "sync journals"  # an older node would not save the files that `watch` replaces in mounts
+FORMER_SERVICES = "former services"  # an older node would drop `Task.former_services`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -88,4 +89,5 @@ SUPPORTED_FEATURES = [
     HOST_PATH_REPORTS,
     HEALTH_URL,
     SYNC_JOURNALS,
+    FORMER_SERVICES,
 ]

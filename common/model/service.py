@@ -578,6 +578,8 @@ class Service(Object, frozen=True, kw_only=True):
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
+    - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
+      the version of its last `up -V` (manager/stacks/removed_services.py).
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
     - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/synced_files.py).
@@ -612,6 +614,7 @@ class Service(Object, frozen=True, kw_only=True):
     fallback: UpdateFallback | None = None
     slot_hostnames: dict[str, str] = {}
     request_failures: dict[str, RequestFailure] = {}
+    former_services: tuple[tuple[str, int], ...] = ()
     import_node: str = ""
     image_copies: dict[str, str] = {}
     unpublished: bool = False

@@ -25,6 +25,13 @@ class AnonymousVolume(msgspec.Struct, frozen=True, array_like=True, gc=False):
     has_data: bool = False
 
 
+class VolumeLocation(Spec, frozen=True, kw_only=True):
+    """Records where a slot last had data in an anonymous volume, and the latest images that declared it as a VOLUME."""
+
+    node_id: str
+    images: list[str] = []
+
+
 class SlotPinSpec(Spec, frozen=True, kw_only=True):
     name: str = ""
 
@@ -34,12 +41,13 @@ class SlotPin(Object, frozen=True, kw_only=True):
 
     - `service_name`, `slot`: identify the slot across `shoal down`. Both are unset if the record only locates a host path that no
       slot mounts on that node anymore.
-    - `service_id`: the service that owns `volume_paths`. A service that is created again gets new anonymous volumes.
+    - `service_id`: the service that owns `volume_paths`.
     - `node_name`: names the node after its removal.
     - `host_paths`: the host directories that the slot writes to.
     - `imported_paths`: the host paths that it only reads, and that were on the node when its stack was imported.
     - `read_only_paths`: the state on the node of each host path that it only reads.
     - `volume_paths`: the container paths of its anonymous volumes that are not empty.
+    - `volume_locations`: by container path. They outlast the mount, so that the slot returns to its data when the mount does.
     - `writer_image`: the Docker Official Image that last wrote to the host paths, with its digest.
     - `has_ports`: it publishes a fixed port only on its own node.
     - `repinned_at`: when a user last chose the node. Tasks that were created before then do not change it back.
@@ -56,6 +64,7 @@ class SlotPin(Object, frozen=True, kw_only=True):
     imported_paths: list[str] = []
     read_only_paths: dict[str, str] = {}
     volume_paths: list[str] = []
+    volume_locations: dict[str, VolumeLocation] = {}
     writer_image: str = ""
     has_ports: bool = False
     repinned_at: datetime = EPOCH

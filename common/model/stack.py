@@ -287,6 +287,13 @@ class FilesGeneration(Spec, frozen=True, kw_only=True):
     is_rollback: bool = False
 
 
+class RemovedService(Spec, frozen=True, kw_only=True):
+    """Holds the `Service.former_services` for the next service of this name."""
+
+    name: str
+    former_services: tuple[tuple[str, int], ...] = ()
+
+
 class Stack(Object, frozen=True, kw_only=True):
     """Stores a stack.
 
@@ -298,6 +305,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `files`: the generation of each project volume, by name (manager/state/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     - `project_ids`: the `Deployment.project_id` of each of those directories.
+    - `removed_services`: those that deploys have removed, oldest first (manager/stacks/removed_services.py).
     - `unapproved_user`: see manager/state/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/reported_notes.py).
     """
@@ -316,6 +324,7 @@ class Stack(Object, frozen=True, kw_only=True):
     directories: dict[str, str] = {}
     project_ids: dict[str, str] = {}
     files: dict[str, FilesGeneration] = {}
+    removed_services: list[RemovedService] = []
     unapproved_user: str = ""
     reported_notes: dict[str, list[str]] = {}
 

@@ -149,7 +149,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `has_credentials`: the assignments include registry credentials for the image.
     - `confined`: a user with the deploy role configured the service.
     - `foreign_images`: a confined task's images that are named after another stack, which may have built them on the node.
-    - `image_copies`: see `Service.image_copies`.
+    - `image_copies`, `former_services`: see `Service`.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
     - `project_files`: the stack's generation of each project volume that it mounts.
@@ -181,6 +181,7 @@ class Task(Object, frozen=True, kw_only=True):
     confined: bool = False
     foreign_images: tuple[str, ...] = ()
     image_copies: dict[str, str] | None = None
+    former_services: tuple[tuple[str, int], ...] = ()
     fresh: bool = False
     inherited_hostname: str = ""
     route_ports: tuple[int, ...] = ()

@@ -9,15 +9,16 @@ from typing import Any, get_args
 from aiohttp import web
 
 from common.api import http
-from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.errors import InvalidArgument
 from common.model import Node, Service, Stack
 from common.protocol import references
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.responses.cluster import ReferenceJson
+from common.specs.volume_inheritance import can_inherit
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object
 from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
+from manager.state.slot_volumes import find_volume_heir
 from manager.store.base import StoreView
 from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind, unpinned_tag_key
 
@@ -87,8 +88,7 @@ def _is_referenced(view: StoreView, query: ReferenceQuery, candidate: PruneCandi
     if not candidate.service_id:
         return bool(find_references(view, query.kind, candidate.name))
     # No spec names an anonymous volume. It belongs to its service until `up -V` replaces it.
-    service = view.get(Service, candidate.service_id)
+    service = find_volume_heir(view, candidate.service_id)
     if service is None or service.pending_delete:
         return False
-    renewed = service.spec.labels.get(VOLUMES_RENEWED_LABEL, "")
-    return not renewed.isdecimal() or candidate.spec_version >= int(renewed)
+    return can_inherit(service, candidate.service_id, candidate.spec_version)

@@ -70,6 +70,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "slot_hostnames",
         "request_failures",
         "image_copies",
+        "former_services",
         "import_node",
         "unpublished",
         "synced_versions",

@@ -33,6 +33,7 @@ from common.model import (
 from common.model.feature_gates import (
     BACKEND_PORTS,
     FILE_GENERATIONS,
+    FORMER_SERVICES,
     HOST_PATH_REPORTS,
     IMAGE_COPIES,
     PEER_LIVENESS,
@@ -111,6 +112,7 @@ class NodeAssignments:
         self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
         self._supports_slot_hostnames = SLOT_HOSTNAMES in features
+        self._supports_former_services = FORMER_SERVICES in features
         self._supports_image_copies = IMAGE_COPIES in features
         self._supports_standby = STANDBY_IMAGES in features
         self._supports_host_paths = HOST_PATH_REPORTS in features
@@ -315,6 +317,7 @@ class NodeAssignments:
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),
                 image_copies=service.image_copies if service.image_copies and self._supports_image_copies else None,
+                former_services=service.former_services if self._supports_former_services else (),
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from common.model import Cluster, Node, Service, SlotPin, Task
+from common.model import Cluster, Node, Service, SlotPin, Stack, Task
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
 from manager.state.slot_pins import (
@@ -19,6 +19,7 @@ from manager.state.slot_pins import (
     pin_id,
     without_shared_paths,
 )
+from manager.state.slot_volumes import find_volume_heir
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.admission import restore_data_retention
 
@@ -28,7 +29,7 @@ class SlotPinLoop:
 
     name = "pins"
     serial = False
-    kinds = (Service, Node, Cluster, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
+    kinds = (Service, Stack, Node, Cluster, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
 
     def __init__(self) -> None:
         self._service_ids: set[str] = set()  # of the pinnable services, so that other tasks cost no key
@@ -39,6 +40,9 @@ class SlotPinLoop:
                 return (f"slot:{task.service_id}.{task.slot}",)
             case Service() as service:
                 return self._track_service(service, change)
+            case Stack():
+                forgotten = _removed_service_names(change.before) - _removed_service_names(change.after)
+                return [f"removed:{name}" for name in sorted(forgotten)]
             case Node(id=id):
                 changed = _reported_volume_slots(change.before) ^ _reported_volume_slots(change.after)
                 keys = sorted({f"slot:{service_id}.{slot}" for service_id, slot, _ in changed})
@@ -83,7 +87,9 @@ class SlotPinLoop:
             return [Requeue(f"slot:{pin.service_id}.{pin.slot}", view.now) for pin in readers]
 
         service_id, _, slot = subject.partition(".")
-        service = view.get(Service, service_id)
+        service = find_volume_heir(view, service_id)
+        if service is not None and service.id != service_id:
+            return [Requeue(f"service:{service.id}", view.now)]
         if service is None or service.pending_delete or not is_pinnable(service.spec):
             return []
         slots = [int(slot)] if slot else known_slots(view, service)
@@ -128,16 +134,21 @@ def _record_paths(view: StoreView, pin: SlotPin, paths: Iterable[str], excluded:
 
 
 def _delete_obsolete_pins(view: StoreView, service_name: str) -> Iterator[Change]:
-    """Delete the pins of a removed service that only stood for its anonymous volumes, which no later service inherits."""
+    """Delete the pins of a removed service that only stood for its anonymous volumes, unless it can still return to them."""
     if view.size(Service, "name", service_name):
         return
     for pin in view.find(SlotPin, "service", service_name):
         if pin.local_paths or pin.has_ports:
             continue
-        if not pin.has_read_only_data:
+        can_return = any(service_name in _removed_service_names(each) for each in view.find(Stack, "name", pin.stack))
+        if not pin.has_read_only_data and not can_return:
             yield DeleteObject(pin)
         elif pin.volume_paths:
             yield PutObject(replace(pin, volume_paths=[]))
+
+
+def _removed_service_names(stack: object) -> set[str]:
+    return {record.name for record in stack.removed_services} if isinstance(stack, Stack) else set()
 
 
 def _has_progressed(before: Task | None, after: Task | None) -> bool:

@@ -25,6 +25,7 @@ from manager.loops.base import Requeue, TaskEvent
 from manager.state.colocation import SERVICE_LINKS, find_group
 from manager.state.slot_pins import (
     current_slot_pin,
+    current_volumes,
     find_imported_path_pins,
     find_path_pins,
     has_task_started,
@@ -33,7 +34,7 @@ from manager.state.slot_pins import (
     mounted_local_paths,
     select_inheritable,
 )
-from manager.state.slot_volumes import find_slot_placements, retire_placement
+from manager.state.slot_volumes import find_slot_placements, find_volume_heir, retire_placement
 from manager.state.slots import should_task_run
 from manager.state.update_order import starts_replacement_first
 from manager.state.volume_lineage import next_primary_epoch
@@ -56,6 +57,8 @@ class SlotVolumeMoveLoop:
         match change.object:
             case Task(service_id=id) | Service(id=id) if id in self._owner_ids:
                 return (id,)
+            case Service() as service if is_pinnable(service.spec) and _may_reattach_volumes(change.before, service):
+                return (service.id,)
             case VolumePlacement(owner=AnonymousVolume(service_id=id)):
                 self._owner_ids.add(id)
                 return (id,)
@@ -75,7 +78,16 @@ class SlotVolumeMoveLoop:
 
         if service is not None and (started := [*_start_moves(view, service)]):
             return [*map(PutObject, started)]
-        return [change for placement in placements if (change := _finish_move(view, service, placement))]
+        changes = [change for placement in placements if (change := _finish_move(view, service, placement))]
+        heirs = view.find(Service, "former", key)
+        return [*changes, *(Requeue(heir.id, view.now) for heir in heirs)]
+
+
+def _may_reattach_volumes(before: object, service: Service) -> bool:
+    """Return whether the service may now need a volume that stayed on a drained node."""
+    if isinstance(before, Service):
+        return before.spec_version != service.spec_version
+    return bool(service.former_services)
 
 
 def _relevant_node_fields(node: object) -> object:
@@ -97,27 +109,29 @@ def _services_to_evacuate(node: Node) -> set[str]:
 
 def plan_anonymous_volume_moves(view: StoreView, node: Node) -> list[VolumePlacement]:
     """Return the placements that the loop has yet to create for the services of a drained node."""
-    services = (view.get(Service, id) for id in sorted(_services_to_evacuate(node)))
-    return [placement for service in services if service for placement in _start_moves(view, service)]
+    heirs = (find_volume_heir(view, id) for id in sorted(_services_to_evacuate(node)))
+    services = {service.id: service for service in heirs if service}
+    return [placement for service in services.values() for placement in _start_moves(view, service)]
 
 
 def _start_moves(view: StoreView, service: Service) -> Iterator[VolumePlacement]:
     """Yield a placement for each volume of the service that must leave its node and has none."""
     for node in filter(_is_draining, view.find(Node, "anonymous_volume", service.spec.name)):
-        for name, volume in _current_volumes(service, node).items():
+        for name, volume in current_volumes(service, node).items():
             existing = find_volume_placement(view, name)
             if existing and not (existing.retired and existing.primary == node.id):
                 continue
             if not _must_move(view, service, volume.slot, node) or find_outdated_manager(view, SLOT_VOLUME_MOVES):
                 continue
-            yield replace(existing or _new_placement(view, name, node), owner=volume, retired=False)
+            placement = existing or _new_placement(view, name, node)
+            yield replace(placement, owner=_as_owned_by(service, volume), retired=False)
 
 
-def _current_volumes(service: Service, node: Node) -> dict[str, AnonymousVolume]:
-    """Return, by name, the anonymous volumes that the service's next tasks on the node would mount."""
-    current = node.description.current_anonymous_volumes
-    inheritable = set(select_inheritable(service, current.values()))
-    return {name: volume for name, volume in current.items() if volume in inheritable}
+def _as_owned_by(service: Service, volume: AnonymousVolume) -> AnonymousVolume:
+    """Attribute a former service's volume to its heir, as older than any of the heir's versions."""
+    if volume.service_id == service.id:
+        return volume
+    return replace(volume, service_id=service.id, spec_version=0)
 
 
 def _new_placement(view: StoreView, name: str, node: Node) -> VolumePlacement:
@@ -196,7 +210,7 @@ def _is_placement_needed(view: StoreView, service: Service, placement: VolumePla
 
 
 def _awaits_report(service: Service, placements: Sequence[VolumePlacement], node: Node) -> bool:
-    reported = _current_volumes(service, node)
+    reported = current_volumes(service, node)
     return any(placement.spec.name not in reported for placement in placements)
 
 

@@ -36,6 +36,7 @@ from manager.stacks.partial_deploy import (
 )
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
+from manager.stacks.removed_services import record_removed_services
 from manager.stacks.renames import with_rename_fallbacks
 from manager.stacks.reported_notes import record_reported_notes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
@@ -126,6 +127,7 @@ def plan_deploy(
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
+    revised = record_removed_services(view, planner.planned_view, revised)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]

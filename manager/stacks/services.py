@@ -29,6 +29,7 @@ from manager.stacks.plan_format import (
     describe_new_service,
     describe_registry_credentials,
 )
+from manager.stacks.removed_services import find_former_services
 from manager.stacks.rerun import finished_tasks, rerun_tasks, reset_restart_backoff, start_service
 from manager.stacks.spec_diff import FieldChange, diff_service_specs
 from manager.stacks.volumes import volume_driver_options
@@ -103,7 +104,7 @@ def plan_service(
         raise ComposeError(f"services.{desired.key}.image", error.message) from None
 
     if existing is None:
-        return _plan_new_service(view, desired, spec, vault, ids)
+        return _plan_new_service(view, desired, stack, spec, vault, ids)
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
@@ -140,12 +141,14 @@ def _keep_step(desired: DesiredService) -> DeployPlanStep:
 
 
 def _plan_new_service(
-    view: StoreView, desired: DesiredService, spec: ServiceSpec, vault: Vault, ids: IdGenerator
+    view: StoreView, desired: DesiredService, stack: str, spec: ServiceSpec, vault: Vault, ids: IdGenerator
 ) -> ObjectDeployPlan:
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     id = ids()
     service = admit_new_service(view, id, spec, desired.middlewares)
     service = replace(service, credentials=pull_credentials.seal_service_credentials(vault, id, header))
+    if not desired.renew_volumes:
+        service = replace(service, former_services=find_former_services(view, stack, spec.name))
     _check_image_exists(desired)
 
     fields = diff_service_specs(view, ServiceSpec(), service.spec)

@@ -25,6 +25,7 @@ from manager.stacks.former_files import keep_former_files, release_former_files
 from manager.stacks.former_mounts import record_former_mounts
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.project_paths import describe_deployed_paths
+from manager.stacks.removed_services import forget_removed_services
 from manager.stacks.revisions import find_stack
 from manager.stacks.variable_scope import find_variables_record
 from manager.stacks.volumes import stack_volume_names
@@ -79,7 +80,7 @@ def plan_stack_removal(
             changes += _request_volume_removal(view, volume, name, ids)
             steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
     if kept:
-        return changes, steps
+        return [*changes, *forget_removed_services(view, name)], steps
 
     if volumes:
         changes += _remove_anonymous_volumes_and_pins(view, name, services, ids)

@@ -12,10 +12,11 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.model import (
     Cluster,
+    ContainerSpec,
     Node,
     PortConfig,
     Service,
@@ -27,7 +28,8 @@ from common.model import (
     TaskState,
 )
 from common.model.shared import Mount
-from common.model.slot_pin import AnonymousVolume, slot_pin_name
+from common.model.slot_pin import AnonymousVolume, VolumeLocation, slot_pin_name
+from common.model.stack import MAX_REVISIONS
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import (
     is_within,
@@ -37,8 +39,9 @@ from common.specs.bind_mounts import (
     writable_host_paths,
 )
 from common.specs.official_images import pinned_official_image
+from common.specs.volume_inheritance import can_inherit, inheritable_versions
 from manager.state.lookup import node_name
-from manager.state.slot_volumes import find_slot_placements
+from manager.state.slot_volumes import find_slot_placements, find_volume_heir
 from manager.state.specs import host_mode_ports, is_replaced_version, task_spec
 from manager.store.base import StoreView
 from manager.store.host_path_keys import overlap_keys
@@ -136,8 +139,9 @@ def known_slots(view: StoreView, service: Service) -> list[int]:
         return []
     slots = {task.slot for task in view.find(Task, "service", service.id)}
     slots.update(pin.slot for pin in view.find(SlotPin, "service", service.spec.name))
+    creators = inheritable_versions(service)
     for node in view.find(Node, "anonymous_volume", service.spec.name):
-        slots.update(volume.slot for volume in _reported_volumes(node) if volume.service_id == service.id)
+        slots.update(volume.slot for volume in _reported_volumes(node) if volume.service_id in creators)
     return sorted(slots)
 
 
@@ -160,7 +164,17 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
     if not node_id:
         return None
 
-    pin = stored or new_slot_pin(service, slot)
+    pin = _pin_on_node(view, service, stored or new_slot_pin(service, slot), task, node_id)
+    if moved_paths := {each.owner.path for each in placements if each.owner and each.owner.has_data}:
+        pin = replace(pin, volume_paths=sorted({*pin.volume_paths, *moved_paths}))  # the node reports them later
+    if not placements and (data_node := _find_node_to_return_to(view, service, pin)):
+        pin = _pin_on_node(view, service, pin, task, data_node)
+    return _with_volume_locations(view, pin, task)
+
+
+def _pin_on_node(view: StoreView, service: Service, pin: SlotPin, task: Task | None, node_id: str) -> SlotPin:
+    """Return `pin` with what its slot keeps on this node. `task` is the slot's last started task."""
+    slot = pin.slot
     if pin.node_id != node_id:
         pin = replace(pin, node_id=node_id, node_name=node_id, has_ports=False)
         pin = replace(pin, host_paths=[], imported_paths=[], read_only_paths={}, volume_paths=[])
@@ -171,9 +185,52 @@ def current_slot_pin(view: StoreView, service: Service, slot: int) -> SlotPin | 
     if node := view.get(Node, node_id):
         paths = [path for path in _volumes_with_data(service, slot, node) if _is_path_in_use(service, pin, task, path)]
         pin = replace(pin, node_name=node_name(node), volume_paths=paths, read_only_paths=_path_states(pin, node))
-    if moved_paths := {each.owner.path for each in placements if each.owner and each.owner.has_data}:
-        pin = replace(pin, volume_paths=sorted({*pin.volume_paths, *moved_paths}))  # the node reports them later
     return pin
+
+
+def find_volumes_left_behind(view: StoreView, service: Service, pin: SlotPin) -> dict[str, VolumeLocation]:
+    """Return, by path, the inheritable data that stayed on another node because the slot moved while it was detached."""
+    left = {}
+    for path, location in pin.volume_locations.items():
+        node = view.get(Node, location.node_id)
+        if node and node.id != pin.node_id and path in _volumes_with_data(service, pin.slot, node):
+            left[path] = location
+    return left
+
+
+def _find_node_to_return_to(view: StoreView, service: Service, pin: SlotPin) -> str:
+    """Return the other node with a volume that the service mounts again, or "". Data on the slot's own node takes precedence."""
+    left = find_volumes_left_behind(view, service, pin)
+    if not left or describe_pinned_data(view, pin, service.spec.task_template):
+        return ""
+    container = service.spec.task_template.container_spec or ContainerSpec()
+    for path, location in left.items():
+        if find_mount(container, path) or container.image in location.images:
+            return location.node_id
+    return ""
+
+
+def _with_volume_locations(view: StoreView, pin: SlotPin, task: Task | None) -> SlotPin:
+    locations = dict(pin.volume_locations)
+    for path in pin.volume_paths:
+        images = locations[path].images if path in locations else []
+        image = _find_declaring_image(view, task, path) if task else ""
+        if image and image not in images:
+            images = [*images, image][-MAX_REVISIONS:]
+        locations[path] = VolumeLocation(node_id=pin.node_id, images=images)
+    return replace(pin, volume_locations=locations)
+
+
+def _find_declaring_image(view: StoreView, task: Task, path: str) -> str:
+    """Return the task's image if its VOLUME is the reason for the task's volume at `path`, or ""."""
+    container = (task_spec(view, task) or TaskSpec()).container_spec
+    if container is None or find_mount(container, path) or path not in (task.status.volume_paths or ()):
+        return ""
+    return container.image
+
+
+def find_mount(container: ContainerSpec, path: str) -> Mount | None:
+    return next((mount for mount in container.mounts if mount.target.rstrip("/") == path), None)
 
 
 def describe_pinned_data(view: StoreView, pin: SlotPin, template: TaskSpec) -> str:
@@ -214,7 +271,7 @@ def repin_command(view: StoreView, service_name: str, pin: SlotPin) -> str:
 def find_node_with_anonymous_volumes(view: StoreView, service_name: str, slot: int) -> str:
     """Return the ID of the node with the slot's most valuable anonymous volume, or "". The service may have been removed since."""
     candidates = [
-        (view.get(Service, volume.service_id) is not None, volume.has_data, volume.spec_version, node.id)
+        (find_volume_heir(view, volume.service_id) is not None, volume.has_data, volume.spec_version, node.id)
         for node in view.find(Node, "anonymous_volume", service_name)
         for volume in _reported_volumes(node)
         if volume.service_name == service_name and volume.slot == slot
@@ -227,16 +284,22 @@ def inherited_volumes(service: Service, slot: int, node: Node) -> list[Anonymous
     return select_inheritable(service, (volume for volume in _reported_volumes(node) if volume.slot == slot))
 
 
+def current_volumes(service: Service, node: Node) -> dict[str, AnonymousVolume]:
+    """Return, by name, the anonymous volumes that the service's next tasks on the node would mount."""
+    names = {volume: name for name, volume in node.description.current_anonymous_volumes.items()}
+    creators = [*inheritable_versions(service)]
+    oldest_first = sorted(select_inheritable(service, names), key=lambda volume: creators.index(volume.service_id))
+    latest = {(volume.slot, volume.path): volume for volume in oldest_first}
+    return {names[volume]: volume for volume in latest.values()}
+
+
 def select_inheritable(service: Service, volumes: Iterable[AnonymousVolume]) -> list[AnonymousVolume]:
     """Return the volumes of the service that neither `up -V` nor another mount has replaced."""
-    renewed = service.spec.labels.get(VOLUMES_RENEWED_LABEL, "")
-    first_version = int(renewed) if renewed.isdecimal() else 0
     replaced = {mount.target.rstrip("/") for mount in _mounts(service) if not mount.anonymous}
     return [
         volume
         for volume in volumes
-        if volume.service_id == service.id
-        if volume.spec_version >= first_version and volume.path not in replaced
+        if can_inherit(service, volume.service_id, volume.spec_version) and volume.path not in replaced
     ]
 
 

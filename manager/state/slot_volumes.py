@@ -1,11 +1,16 @@
-"""Looks up the placements that anonymous volumes have while they move (manager/loops/slot_volume_moves.py)."""
+"""Looks up the services of anonymous volumes, and their placements while they move (manager/loops/slot_volume_moves.py)."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from common.model import VolumePlacement
+from common.model import Service, VolumePlacement
 from manager.store.base import StoreView
+
+
+def find_volume_heir(view: StoreView, creator_id: str) -> Service | None:
+    """Return the service that created an anonymous volume, or the one that a deploy has restored in its place."""
+    return view.get(Service, creator_id) or next(iter(view.find(Service, "former", creator_id)), None)
 
 
 def find_slot_placements(view: StoreView, service_id: str, slot: int | None = None) -> list[VolumePlacement]:

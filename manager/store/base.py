@@ -170,6 +170,7 @@ class StoreView(Protocol):
         * VolumePlacement: "primary", "node" (nodes that have, had or will have the data), "short" ("true" if replicas are missing),
           "lost" ("true" if a data loss is unacknowledged), "owner" (the service ID of an anonymous volume).
         * SlotPin: "service" (its name), "stack", "node". Node: "anonymous_volume" (service names).
+        * Service: "former" (the IDs in `former_services`).
         * Service: "loopback" (its stack, if it publishes a port on a loopback address), "docker_socket" (its stack, if it
           mounts Docker's socket).
         * Service and SlotPin: "host_path" (see manager/store/host_path_keys.py).

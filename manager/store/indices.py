@@ -308,6 +308,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Service: {
         "network": _index_on("spec", "endpoint")(networks_of_service),
         "uses": _index_on("spec", "image_copies")(_used_resource_keys),
+        "former": _index_on("former_services")(lambda service: dict(service.former_services)),
         "past_uses": _index_on("past_templates")(_past_template_keys),
         "rollback": _index_on("previous_spec")(_previous_spec_keys),
         "port": _index_on("spec", "endpoint")(lambda service: dict.fromkeys(map(port_key, ports_of_service(service)))),

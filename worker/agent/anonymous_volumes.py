@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import STACK_LABEL
 from common.errors import NotFound
 from common.model import Task, TaskState, VolumePlacement
 from common.protocol.wire import Assignments
+from common.specs.volume_inheritance import can_inherit, renewed_version
 from common.volume_retention import keeps_anonymous_volumes
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.slot_hostname import derive_slot_hostname
@@ -21,7 +22,7 @@ from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
-from worker.volumes.base import ANONYMOUS_LABEL
+from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 from worker.volumes.local import LocalVolumeStore
 
 # the owning slot, and the service version at creation
@@ -29,6 +30,7 @@ SLOT_LABEL, VERSION_LABEL = (
     "shoal.slot",
     "shoal.version",
 )
+SUPERSEDED_LABEL = "shoal.superseded"  # the slot has continued with another anonymous volume at the same path
 
 
 class SlotAnonymousVolumes:
@@ -45,9 +47,10 @@ class SlotAnonymousVolumes:
         if not keeps_anonymous_volumes(task):
             return None
         slot = f"{task.service_id}.{task.slot or task.node_id}"
+        version = max(task.spec_version.index, renewed_version(annotations))  # a rollback restores an earlier number
         labels = {
             SLOT_LABEL: slot,
-            VERSION_LABEL: str(task.spec_version.index),
+            VERSION_LABEL: str(version),
             SERVICE_NAME_LABEL: service_name(task),
         }
         if STACK_LABEL in annotations:
@@ -57,29 +60,28 @@ class SlotAnonymousVolumes:
         has_live_predecessor = any(_keeps_running(container, assignments) for container in previous)
         if has_live_predecessor and task.desired_state is not TaskState.READY:
             return InheritedStorage(labels, hostname=hostname)
-        names = self._inheritable_volumes(slot, previous, _first_version(task))
+        names = self._inheritable_volumes(task, previous)
         names |= find_moved_volumes(task, assignments.homes.values())
         root = "" if has_live_predecessor else _find_same_spec_container(previous, task, assignments)
         if root:  # that container may have a hostname that was never reported
             return InheritedStorage(labels, names, root, task.inherited_hostname)
         return InheritedStorage(labels, names, hostname=hostname)
 
-    def _inheritable_volumes(self, slot: str, previous: Sequence[Container], since: int) -> dict[str, str]:
-        """Return the slot's latest anonymous volumes by mount path, excluding those from service versions before `since`."""
-        by_path = {}
-        for volume in sorted(self._volumes.list(), key=lambda volume: volume.created_at):
-            if (labels := volume.labels or {}).get(SLOT_LABEL) == slot:
-                by_path[labels[MOUNT_PATH_LABEL]] = volume.name
+    def _inheritable_volumes(self, task: Task, previous: Sequence[Container]) -> dict[str, str]:
+        """Return the slot's latest anonymous volumes by mount path, including those of the service's former IDs."""
+        candidates = (volume for volume in self._volumes.list() if _belongs_to_slot(volume, task))
+        by_path = {(each.labels or {})[MOUNT_PATH_LABEL]: each.name for each in sorted(candidates, key=recency_key)}
         for container in previous[-1:]:
             # A named volume does not count: a failed update that mounted one must not hide the anonymous one from the rollback.
             volumes = (point for point in container.record.mounts if point.type == "volume")
-            by_path |= {point.destination: point.name for point in volumes if self._is_inheritable(point.name, 0)}
-        return {path: name for path, name in by_path.items() if self._is_inheritable(name, since)}
+            by_path |= {point.destination: point.name for point in volumes if self._stays_attached(point.name, task)}
+        return by_path
 
-    def _is_inheritable(self, name: str, since: int) -> bool:
+    def _stays_attached(self, name: str, task: Task) -> bool:
+        """Return whether the task takes over this volume of its predecessor."""
         with suppress(NotFound):
-            labels = self._volumes.get(name).labels or {}
-            return ANONYMOUS_LABEL in labels and int(labels.get(VERSION_LABEL, 0)) >= since
+            volume = self._volumes.get(name)
+            return ANONYMOUS_LABEL in (volume.labels or {}) and not is_renewed(volume, task)
         return False
 
     def _slot_containers(self, slot: str) -> list[Container]:
@@ -95,13 +97,27 @@ def find_moved_volumes(task: Task, placements: Iterable[VolumePlacement]) -> dic
         owner.path: placement.spec.name
         for placement in placements
         if (owner := placement.owner) and not placement.retired
-        if (owner.service_id, owner.slot) == (task.service_id, task.slot) and owner.spec_version >= _first_version(task)
+        if owner.slot == task.slot and can_inherit(task, owner.service_id, owner.spec_version)
     }
 
 
-def _first_version(task: Task) -> int:
-    """Return the service version before which `up -V` has replaced all volumes."""
-    return int((task.service_annotations or {}).get(VOLUMES_RENEWED_LABEL, 0))
+def recency_key(volume: VolumeInfo) -> tuple[bool, str]:
+    """Order the volumes of one slot and path, with the one that was in use most recently last."""
+    return SUPERSEDED_LABEL not in (volume.labels or {}), volume.created_at
+
+
+def is_renewed(volume: VolumeInfo, task: Task) -> bool:
+    """Return whether `up -V` has replaced this volume of the task's predecessor."""
+    return bool(renewed_version(task.service_annotations)) and not _belongs_to_slot(volume, task)
+
+
+def _belongs_to_slot(volume: VolumeInfo, task: Task) -> bool:
+    labels = volume.labels or {}
+    service_id, _, slot = labels.get(SLOT_LABEL, "").partition(".")
+    version = labels.get(VERSION_LABEL, "0")
+    if not {ANONYMOUS_LABEL, MOUNT_PATH_LABEL} <= labels.keys() or not version.isdecimal():
+        return False
+    return slot == str(task.slot or task.node_id) and can_inherit(task, service_id, int(version))
 
 
 def _find_same_spec_container(previous: Iterable[Container], task: Task, assignments: Assignments) -> str:

@@ -11,15 +11,14 @@ from contextlib import suppress
 import structlog
 
 from common import volume_retention
-from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.errors import Conflict, NotFound
 from common.model import Task
 from common.volume_retention import SlotVolume
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.agent.anonymous_volumes import SLOT_LABEL, SUPERSEDED_LABEL, is_renewed
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.engine.container.container import SERVICE_LABEL, Container
 from worker.engine.containers import ContainerManager
-from worker.engine.spec.mounts import InheritedStorage
+from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
 from worker.host.locks import KeyedLocks
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 from worker.volumes.local import LocalVolumeStore
@@ -50,7 +49,6 @@ class SlotVolumeRetention:
         if inherited is None or not _mounts(container):
             return
         slot = _slot_of(container)
-        renewed_version = int((task.service_annotations or {}).get(VOLUMES_RENEWED_LABEL, 0))
         running = (other for other in self._list_containers(slot) if other.is_alive)
         in_use = {path: self._volumes.get(name) for other in running for path, name in _mounts(other).items()}
 
@@ -58,7 +56,7 @@ class SlotVolumeRetention:
             if path in inherited.names or path not in in_use:
                 continue
             predecessor = in_use[path]
-            if int((predecessor.labels or {}).get(VERSION_LABEL, 0)) >= renewed_version:
+            if not is_renewed(predecessor, task):
                 series = read_slot_volume(predecessor).series
                 await self._update_labels(name, {SERIES_LABEL: series, PREDECESSOR_LABEL: predecessor.name})
 
@@ -72,6 +70,7 @@ class SlotVolumeRetention:
             running = [other for other in containers if other.is_alive or (is_starting and other is container)]
             await self._record_crashes(slot, containers)
             if running:
+                await self._record_superseded(slot, running)
                 await self._record_attachments(slot, _mounted_names(running))
                 needed = _mounted_names(running)
             else:
@@ -107,6 +106,22 @@ class SlotVolumeRetention:
         for volume in self._list_attached(slot):
             if volume.predecessor and volume.name in crashed and not volume.has_crashed:
                 await self._update_labels(volume.name, {CRASHED_LABEL: ""})
+
+    async def _record_superseded(self, slot: str, running: Sequence[Container]) -> None:
+        """Mark the volumes that others have replaced. After a failed start-first update, that is the newer one."""
+        mounted = _mounted_names(running)
+        paths = {path for container in running for path in _mounts(container)}
+        for info in self._volumes.list():
+            labels = info.labels or {}
+            if info.name in mounted:
+                if SUPERSEDED_LABEL in labels:
+                    await self._update_labels(info.name, {SUPERSEDED_LABEL: None})
+            elif (
+                _attached_slot(info) == slot
+                and labels.get(MOUNT_PATH_LABEL) in paths
+                and SUPERSEDED_LABEL not in labels
+            ):
+                await self._update_labels(info.name, {SUPERSEDED_LABEL: ""})
 
     async def _record_attachments(self, slot: str, mounted: set[str]) -> None:
         for name in mounted - {volume.name for volume in self._list_attached(slot)}:

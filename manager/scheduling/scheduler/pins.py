@@ -8,8 +8,8 @@
 
 While a stack is being imported from Docker Compose, that node takes precedence.
 
-A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty
-anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
+A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty or
+detached anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
 its whole group. It moves only to a node with its read-only host paths (manager/scheduling/scheduler/read_only_paths.py).
 """
 
@@ -39,6 +39,7 @@ from manager.state.slot_pins import (
     find_imported_path_pins,
     find_node_with_anonymous_volumes,
     find_path_pins,
+    find_volumes_left_behind,
     is_pinnable,
     mounted_local_paths,
     node_local_ports,
@@ -128,6 +129,9 @@ def _find_preferred_nodes(
     service = group.services[0]
     if has_socket_link(view, service):
         return _prefer_socket_group_node(view, find_group(view, service, [Link.SOCKET]), assigned)
+
+    if pin and (left := find_volumes_left_behind(view, service, pin)):  # a new image may declare them again
+        return NodeAffinity(preferred=frozenset(location.node_id for location in left.values()))
 
     volume_node = find_node_with_anonymous_volumes(view, service.spec.name, slot)
     if pin and (pin.id or volume_node):
