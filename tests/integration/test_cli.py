@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from common.version import VERSION
 from examples.lab.processes import load_factor
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.wait import until
@@ -110,6 +111,13 @@ def start_in_background(daemon: Daemon, *arguments: str) -> subprocess.Popen[str
         cwd=REPO,
         text=True,
     )
+
+
+def test_version_prints_the_shoal_version_of_the_server(shoald: Daemon) -> None:
+    server = run_ok(shoald, "version").partition("\nServer:\n")[2]
+    fields = dict(re.findall(r" (.+?): +(.*)", server))
+    assert list(fields) == ["Version", "API version", "OS/Arch", "Kernel", "Platform"]
+    assert fields["Platform"] == f"Shoal {VERSION}"
 
 
 def test_version_imports_no_heavy_modules(shoald: Daemon) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from typing import Any
 
 import click
 
@@ -34,7 +35,7 @@ def version(session: CliSession, form: str) -> None:
         raise failure
 
 
-def _print_plain(client: dict[str, str], server: dict[str, str] | None) -> None:
+def _print_plain(client: dict[str, str], server: dict[str, Any] | None) -> None:
     print("Client:")
     _print_fields([("Version", client["Version"]), ("API version", CLIENT_API_VERSION), ("Host", client["Host"])])
     if server is not None:
@@ -48,6 +49,9 @@ def _print_plain(client: dict[str, str], server: dict[str, str] | None) -> None:
                 ("Kernel", server.get("KernelVersion", "")),
             ]
         )
+        # `Version` is the Docker Engine version that Shoal emulates. The platform's name has Shoal's own.
+        if platform := server.get("Platform", {}).get("Name"):
+            _print_fields([("Platform", platform)])
 
 
 def _print_fields(fields: list[tuple[str, str]]) -> None:
