@@ -20,6 +20,7 @@ from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.translate import prepare_deployment
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
+from manager.state.stable_version import is_marked_stable
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart
@@ -112,6 +113,21 @@ def test_crashing_code_is_rolled_back_in_production_or_on_request(dev: bool, dep
     laptop = Laptop(dev=dev)
     for image in ("good", "broken"):
         laptop.up("app", {"web": service(image, deploy=deploy, **PORT)})
+    assert laptop.running_images("app_web") == ["good"]
+
+
+def test_service_with_an_update_config_keeps_its_stable_version_through_failed_updates() -> None:
+    laptop = Laptop()
+    pausing = {"update_config": {"failure_action": "pause"}}
+    laptop.up("app", {"web": service(deploy=pausing)})
+    stable = laptop.named("app_web")
+    assert is_marked_stable(laptop.view, stable)
+
+    laptop.up("app", {"web": service("broken", deploy=pausing)})
+    assert laptop.named("app_web").fallback.spec_version == stable.spec_version.index
+
+    rolling_back = {"update_config": {"failure_action": "rollback"}}
+    laptop.up("app", {"web": service("broken", deploy=rolling_back, command=["retry"])})
     assert laptop.running_images("app_web") == ["good"]
 
 

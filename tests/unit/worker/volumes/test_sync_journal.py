@@ -88,6 +88,20 @@ def test_originals_are_restored(volume: JournaledDirectory, syncs: list[tuple[st
     assert not volume.journal.exists()
 
 
+@pytest.mark.needs("root")
+@pytest.mark.parametrize(
+    ("name", "text"), [("page", "draft"), ("page", "released"), ("media", None), ("link", "draft")]
+)
+def test_owners_are_restored(volume: JournaledDirectory, name: str, text: str | None) -> None:
+    owner = (33, 82)
+    for path in volume.data.rglob("*"):
+        os.lchown(path, *owner)
+
+    sync(volume, name, text)
+    restore_originals(volume)
+    assert {(path.lstat().st_uid, path.lstat().st_gid) for path in volume.data.rglob("*")} == {owner}
+
+
 def test_later_writes_of_the_application_stay(volume: JournaledDirectory) -> None:
     for name in ("page", "new/draft", "media/photo"):
         sync(volume, name, "draft")
