@@ -10,13 +10,13 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from common.compose import extensions, schedule, service, volume_options
+from common.composefile.project_paths import MOVE_SETTINGS, MOVED_FROM, REPLACES
 from common.model.service import CONTINUE, OVERLAPS, REPLACE
 from common.model.shared import EMPTY_ALLOWED
 from common.notation import autoscale, backups, renamed, units, web
 from common.notation.renamed import NO_RENAMES, RenamedKeys
 from common.notation.rollouts import APPROVE
 from common.project_paths import DATA, FILES, SEED
-from common.projectfiles.moves import MOVE_SETTINGS, MOVED_FROM, REPLACES
 from common.specs import route_checks
 from common.specs.volume_labels import MAX_VOLUME_REPLICAS
 

@@ -15,8 +15,9 @@ def find_bind_mount_notes(node: DeployTargetNode, project: ComposeProject) -> li
         return _describe_invisible_paths(node, project)
     if not project.compose.extension:
         return []
-    notes = []
-    for path, settings in find_project_paths(project.compose).settings.items():
+    paths = find_project_paths(project.compose)
+    notes = paths.describe_unused_moves()
+    for path, settings in paths.settings.items():
         if options := sorted(settings.keys() - {"content"}):
             notes.append(
                 f"ignoring {', '.join(options)} of {PATHS_KEY}.{display_path(path)}: the daemon sees this directory, so it is "

@@ -20,17 +20,27 @@ from common.project_paths import display_path, path_below
 from common.text.suggest import did_you_mean
 
 PATHS_KEY = f"{EXTENSION_KEY}.paths"
+MOVED_FROM = "moved_from"
+REPLACES = "replaces"
+MOVE_SETTINGS = (MOVED_FROM, REPLACES)
 
 
 class ProjectPaths(NamedTuple):
     """Describes a project's paths (common/project_paths.py).
 
     `by_source` maps the absolute source of a mount to its path. `writable` includes the mounts of services in inactive profiles.
+    `unused_moves` has the settings of renamed paths that no service mounts.
     """
 
     by_source: dict[str, str]
     writable: list[str]
     settings: dict[str, dict[str, Any]]
+    unused_moves: dict[str, dict[str, Any]] = {}
+
+    def describe_unused_moves(self) -> list[str]:
+        return [
+            f"{PATHS_KEY}.{display_path(path)} is unused: no service mounts that path" for path in self.unused_moves
+        ]
 
 
 def find_project_paths(compose: MergedComposeFiles) -> ProjectPaths:
@@ -46,7 +56,11 @@ def find_project_paths(compose: MergedComposeFiles) -> ProjectPaths:
                 path = by_source.setdefault(compose.resolve_mount_source(source), path)
                 if is_writable:
                     writable.add(path)
-    return ProjectPaths(by_source, sorted(writable), _parse_settings(compose, by_source))
+
+    settings = _parse_settings(compose, by_source)
+    used = {path: options for path, options in settings.items() if _overlaps(path, by_source.values())}
+    unused = {path: options for path, options in settings.items() if path not in used}
+    return ProjectPaths(by_source, sorted(writable), used, unused)
 
 
 def list_host_mounts(service: dict[str, Any], compose: MergedComposeFiles) -> Iterator[tuple[str, bool]]:
@@ -82,7 +96,9 @@ def _parse_settings(compose: MergedComposeFiles, by_source: dict[str, str]) -> d
     for source, options in require_compose_map(compose.extension.get("paths"), PATHS_KEY).items():
         where = f"{PATHS_KEY}.{source}"
         path = by_source.get(compose.resolve_mount_source(source)) or _project_path(source, compose)
-        if path is None or not _overlaps(path, by_source.values()):  # an outer or inner path may still have a volume
+        is_move = isinstance(options, dict) and any(setting in options for setting in MOVE_SETTINGS)
+        # An outer or inner path may still have a volume.
+        if path is None or not (is_move or _overlaps(path, by_source.values())):
             hint = did_you_mean(source, [display_path(path) for path in by_source.values()])
             raise ComposeError(where, f"no service mounts the project path {source}{hint}")
         settings[path] = require_compose_map(options, where)

@@ -172,6 +172,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `released`: tasks may start with an empty volume on another node (manager/loops/reprovision.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
+    - `path_history`, `path_services`: the PathHistory of a project volume whose path was renamed. Nodes do not receive them.
     - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.
     - `backed_up_at`: the start of the last backup that any primary reported. Nodes do not receive it.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).
@@ -201,6 +202,8 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     states: dict[str, VolumeState] = {}
     losses: list[VolumeLoss] = []
     former_mounts: list[tuple[str, str, str]] = []
+    path_history: list[str] = []
+    path_services: list[str] = []
     writer_images: list[str] = []
     owner: AnonymousVolume | None = None
     retired: bool = False

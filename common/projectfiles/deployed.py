@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from common.compose.names import Sections
 from common.composefile.bind_mounts import bound_device
 from common.project_paths import CONTENT_NAME, CONTENT_POLICY_LABEL, FILES_IMAGE_LABEL, PATH_KIND_LABEL
+from common.projectfiles.path_history import PathHistory
 
 if TYPE_CHECKING:
     from common.responses.project_files import DeployedPathsJson
@@ -48,6 +49,7 @@ class DeployedPaths(NamedTuple):
     - `outdated_manager`: the name of a manager that does not support project paths, if any.
     - `commit`: that of the current revision.
     - `clean_directory`: where the last deploy ran, if no revision had uncommitted changes. It is "" for a followed repository.
+    - `histories`: the paths that each volume has had. Managers before 0.6.0 report none.
     """
 
     project: Sections = {}
@@ -60,6 +62,7 @@ class DeployedPaths(NamedTuple):
     former_contents: Mapping[str, DeployedContent] = {}
     commit: str = ""
     clean_directory: str | None = None
+    histories: Mapping[str, PathHistory] = {}
 
     @classmethod
     def from_json(cls, body: DeployedPathsJson) -> DeployedPaths:
@@ -75,6 +78,7 @@ class DeployedPaths(NamedTuple):
             {path: DeployedContent(*content) for path, content in body.get("FormerContents", {}).items()},
             commit if commit.isalnum() else "",  # it becomes an argument of git
             body.get("CleanDirectory"),
+            {stored: PathHistory(*history) for stored, history in body.get("Histories", {}).items()},
         )
 
     def to_json(self) -> DeployedPathsJson:
@@ -89,6 +93,7 @@ class DeployedPaths(NamedTuple):
             "FormerContents": self.former_contents,
             "Commit": self.commit,
             "CleanDirectory": self.clean_directory,
+            "Histories": self.histories,
         }
 
     def contents(self) -> dict[str, DeployedContent]:

@@ -12,7 +12,7 @@ from common.compose.keys import check_compose_keys
 from common.compose.names import EXTENSION_KEY, Sections
 from common.compose.values import as_bool, as_str
 from common.composefile.bind_mounts import bound_device
-from common.composefile.project_paths import PATHS_KEY, ProjectPaths
+from common.composefile.project_paths import MOVE_SETTINGS, PATHS_KEY, ProjectPaths
 from common.project_paths import (
     AUTOMATIC,
     CONTENT_NAME,
@@ -50,7 +50,7 @@ from common.projectfiles.generation import FileDelivery, GenerationPlanner
 from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
 from common.projectfiles.listing import FileEntry
-from common.projectfiles.moves import MOVE_SETTINGS, PathMoves, without_move_settings
+from common.projectfiles.moves import PathMoves, without_move_settings
 from common.projectfiles.parent_mounts import find_included_roots, is_parent_directory
 from common.projectfiles.replaced import check_data_not_replaced
 from common.projectfiles.sharing import describe_unshared_volume
@@ -92,14 +92,17 @@ def plan_project_paths(
 
     With `keeps_deployed_files`, as for a one-off command, only paths that are not deployed get the checkout's files.
     """
-    moves = PathMoves(stack, paths, deployed.volumes)
+    moves = PathMoves(stack, project, paths, deployed)
+    paths = moves.with_unused_moves(paths)
     current = moves.with_current_paths(deployed)
     generations = GenerationPlanner(stack, current, registry, check, is_followed)
     planner = _MountPlanner(
         stack, project, without_move_settings(paths), current, moves, generations, cache_directory, keeps_deployed_files
     )
     plan = planner.plan(selected or project["services"])
-    check_data_not_replaced(plan.project, paths, deployed, moves)
+    check_data_not_replaced(stack, plan.project, paths, deployed, moves, check)
+    plan.notes.extend(paths.describe_unused_moves())
+    plan.notes.extend(moves.describe_reused_paths(plan.project))
     return plan
 
 

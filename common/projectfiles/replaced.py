@@ -6,12 +6,14 @@ import json
 import posixpath
 import re
 from collections.abc import Collection, Iterator
+from functools import cache
 from typing import NamedTuple
 
 from common.compose.errors import ComposeError
 from common.compose.names import Sections
-from common.composefile.project_paths import ProjectPaths
-from common.project_paths import FILES, SEED, display_path, path_below
+from common.composefile.project_paths import MOVED_FROM, REPLACES, ProjectPaths
+from common.project_paths import FILES, SEED, display_path, path_below, project_volume_name
+from common.projectfiles.comparison import CheckFiles
 from common.projectfiles.deployed import (
     PATH_KEY,
     DataMount,
@@ -21,27 +23,43 @@ from common.projectfiles.deployed import (
     host_source,
     service_mounts,
 )
-from common.projectfiles.moves import MOVED_FROM, REPLACES, PathMoves
+from common.projectfiles.moves import PathMoves
+from common.projectfiles.usage import TRACKED, fetch_usage
 
 
 class _Replacement(NamedTuple):
     """Describes data that a service would no longer see. `can_move` means that `old` is a whole volume that no path needs."""
 
     service: str
-    target: str
+    mount: DataMount
     old: str
     new: str
     can_move: bool
 
 
-def check_data_not_replaced(planned: Sections, paths: ProjectPaths, deployed: DeployedPaths, moves: PathMoves) -> None:
-    """Raise ComposeError if the rewritten project leaves data behind, and no setting accepts that."""
+def check_data_not_replaced(
+    stack: str, planned: Sections, paths: ProjectPaths, deployed: DeployedPaths, moves: PathMoves, check: CheckFiles
+) -> None:
+    """Raise ComposeError if the rewritten project leaves data behind, and no setting accepts that. Blocking."""
+
+    @cache
+    def may_hold_data(root: str, subpath: str) -> bool:
+        return root not in deployed.volumes or fetch_usage(check, project_volume_name(stack, root), subpath) != TRACKED
+
     finder = _ReplacementFinder(planned, paths, deployed, moves)
     found = [*finder.find_replaced_volumes(), *finder.find_replaced_host_data()]
-    refused = {(each.old, each.new): each for each in found if not moves.is_replacement(each.new, each.old)}
+    unaccepted = [each for each in found if not _is_accepted(each, moves)]
+    refused = {(each.old, each.new): each for each in unaccepted if may_hold_data(each.mount.root, each.mount.subpath)}
     if refused:
         replacements = list(refused.values())
         raise ComposeError(f"services.{replacements[0].service}.volumes", _describe_replacements(replacements))
+
+
+def _is_accepted(replacement: _Replacement, moves: PathMoves) -> bool:
+    """Return whether `replaces` names the old path, or the stored path as versions before 0.6.0 advised."""
+    root = replacement.mount.root
+    subpath = "" if replacement.can_move else replacement.mount.subpath
+    return any(moves.is_replacement(replacement.new, old) for old in (replacement.old, _join(root, subpath)))
 
 
 class _ReplacementFinder:
@@ -90,7 +108,10 @@ class _ReplacementFinder:
         for new in self._after.get(service, ()):
             if self._replaces_part(old, new) and (path := self._find_empty_path(service, new.target)):
                 # `moved_from` would put the data at the wrong depth.
-                yield _Replacement(service, old.target, _join(old.root, old.subpath), path, can_move=False)
+                yield _Replacement(service, old, self._deployed_path(old), path, can_move=False)
+
+    def _deployed_path(self, mount: DataMount) -> str:
+        return _join(self._moves.deployed_path(mount.root), mount.subpath)
 
     def _is_still_mounted(self, service: str, old: DataMount) -> bool:
         mount = self._find_covering_mount(service, old.target)
@@ -138,8 +159,8 @@ class _ReplacementFinder:
         new_root = path.removesuffix(f"/{old.subpath}")
         is_whole_volume = not old.subpath or new_root != path
         if is_whole_volume and not self._is_still_written(old.root):
-            return _Replacement(service, old.target, old.root, new_root, can_move=True)
-        return _Replacement(service, old.target, _join(old.root, old.subpath), path, can_move=False)
+            return _Replacement(service, old, self._moves.deployed_path(old.root), new_root, can_move=True)
+        return _Replacement(service, old, self._deployed_path(old), path, can_move=False)
 
 
 def _target_of(mount: Mount) -> str:
@@ -157,7 +178,8 @@ def _is_overlapping(old: DataMount, new: DataMount) -> bool:
 
 def _describe_replacements(replacements: Collection[_Replacement]) -> str:
     sentences = [
-        f"{_show(each.new)} would start without the data of {_show(each.old)}, which {each.service} has at {each.target}"
+        f"{_show(each.new)} would start without the data of {_show(each.old)}, "
+        f"which {each.mount.service} has at {each.mount.target}"
         for each in replacements
     ]
     if movable := [each for each in replacements if each.can_move]:

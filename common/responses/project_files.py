@@ -17,6 +17,7 @@ class DeployedPathsJson(TypedDict):
     FormerContents: NotRequired[Mapping[str, Sequence[str]]]
     Commit: NotRequired[str]
     CleanDirectory: NotRequired[str | None]
+    Histories: NotRequired[Mapping[str, Sequence[Sequence[str]]]]
 
 
 class FileCheckJson(TypedDict, total=False):

@@ -58,6 +58,7 @@ from manager.stacks.moved_tags import UnconfirmedTags
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.one_off import OneOffOptions
 from manager.stacks.orphans import keep_orphaned_services
+from manager.stacks.path_histories import check_moves_respected
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.ports import check_port_conflicts
@@ -166,6 +167,7 @@ class StacksApi(Endpoints):
         check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
         check_client_read_env_files(self._context.store.view(), name, body, self._context.vault)
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
+        check_moves_respected(self._context.store.view(), name, body.project)
         is_import = body.import_choice == IMPORT_PROJECT
         previews_import = is_import and http.query_bool(request, "dry-run")
 
@@ -203,6 +205,7 @@ class StacksApi(Endpoints):
         confinement.check_stack_access(name, caller.current_caller())
         prepared = await asyncio.to_thread(prepare_deployment, name, await http.read_json(request, Deployment))
         check_nothing_left_behind(self._context.store.view(), prepared)
+        check_moves_respected(self._context.store.view(), name, prepared.deployment.project)
         check_client_read_env_files(self._context.store.view(), name, prepared.deployment, self._context.vault)
         detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
         options = OneOffOptions(random_object_id()[:8], detach, use_aliases, request.query.get("name", ""))

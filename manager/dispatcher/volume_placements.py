@@ -31,6 +31,8 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         addresses=addresses,
         moves_for_shutdown=False,
         tracks_lineage=True,
+        path_history=[],
+        path_services=[],
         writer_images=[],
         backed_up_at=EPOCH,
         losses=[VolumeLoss(epoch=loss.epoch) for loss in placement.losses],

@@ -8,6 +8,7 @@ from common.model import PortConfig, Service, ServiceSpec
 from common.model.service import ContainerSpec
 from common.model.shared import Mount
 from common.project_paths import CONTENT_NAME, display_path, is_files_image, path_of_volume, stack_of_project_volume
+from common.projectfiles.path_history import original_path
 from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import PLACEMENT_LABELS
 from manager.stacks.spec_diff import FieldChange
@@ -115,5 +116,5 @@ def _format_source(mount: Mount) -> str:
     path = path_of_volume(stack_of_project_volume(mount.source), mount.source)
     if path is not None and mount.volume_options:
         inner = mount.volume_options.subpath.removeprefix(CONTENT_NAME)
-        return display_path(path) + inner + version
+        return display_path(original_path(path)) + inner + version
     return name + version if version else mount.source

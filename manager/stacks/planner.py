@@ -34,6 +34,7 @@ from manager.stacks.partial_deploy import (
     restrict_to_selected_services,
     select_services,
 )
+from manager.stacks.path_histories import with_path_histories
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.removed_services import record_removed_services
@@ -139,6 +140,7 @@ def plan_deploy(
     if revised != stack:
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)
+        planner.changes = with_path_histories(view, name, revised.current_revision.project, planner.changes)
     changed = any(step.action != "keep" or step.restarts for step in planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)

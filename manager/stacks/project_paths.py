@@ -29,6 +29,7 @@ from common.projectfiles.deployed import (
 )
 from manager.stacks.former_files import find_former_files
 from manager.stacks.former_mounts import find_former_mounts
+from manager.stacks.path_histories import find_path_histories
 from manager.stacks.plan import DeployRejected
 from manager.stacks.revisions import find_stack
 from manager.state.path_files import find_current_mount
@@ -53,6 +54,7 @@ def describe_deployed_paths(view: StoreView, name: str) -> DeployedPaths:
         unplaced=unplaced,
         former_mounts=[*find_former_mounts(view, name, project)],
         former_contents=find_former_files(view, name),
+        histories=find_path_histories(view, name),
         tags=[tag.tag for tag in tags if _is_retained(view, tag)],
         host_paths={path for pin in view.find(SlotPin, "stack", name) for path in pin.host_paths},
         commit=source.commit if source else "",

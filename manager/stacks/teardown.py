@@ -17,12 +17,13 @@ from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import cluster_service_name
 from common.errors import NotFound
 from common.ids import random_object_id
-from common.model import Node, Service, SlotPin, Volume, VolumePlacement, VolumeSpec
-from common.project_paths import display_path, path_of_volume
+from common.model import Node, Service, SlotPin, Volume, VolumeSpec
+from common.project_paths import display_path, path_of_volume, project_volume_name
 from common.reasons import ErrorCode
 from manager.loops.reaper import service_removal_changes
 from manager.stacks.former_files import keep_former_files, release_former_files
 from manager.stacks.former_mounts import record_former_mounts
+from manager.stacks.path_histories import find_path_histories, with_path_histories
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.project_paths import describe_deployed_paths
 from manager.stacks.removed_services import forget_removed_services
@@ -93,6 +94,7 @@ def plan_stack_removal(
     if stack is not None:
         changes.append(DeleteObject(stack))
         changes += record_former_mounts(view, name, stack.current_revision.project)
+        changes = with_path_histories(view, name, {}, changes)
     elif not (steps or file_changes or (volumes and _has_former_sources(view, name))):
         raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
     return changes, steps
@@ -157,8 +159,9 @@ def describe_kept_volumes(view: StoreView, name: str) -> Iterator[str]:
     """Explain which of the stack's own volumes `down -v` keeps, and why."""
     if any(service.pending_delete for service in view.find(Service, "stack", name)):
         yield "an earlier removal is in progress: if it keeps volumes, delete them with `shoal volume rm --cluster`"
-    for volume in sorted(placement.spec.name for placement in view.find(VolumePlacement, "project", name)):
-        path = display_path(path_of_volume(name, volume) or "")
+    for stored, history in sorted(find_path_histories(view, name).items()):
+        path = display_path(history.owner)
+        volume = project_volume_name(name, stored)
         yield f"keeping the data of {path}: to delete it, run `shoal volume rm --cluster {volume}`"
     for volume in sorted(_owned_volumes(view, name)):
         if references := _remaining_references(view, volume, name, ()):

@@ -116,7 +116,12 @@ def _records_own_former_mounts(before: StoredObject | None, change: Change, iden
         return False
     match change:
         case PutObject(object=VolumePlacement() as after):
-            return after == replace(before, former_mounts=after.former_mounts)
+            return after == replace(
+                before,
+                former_mounts=after.former_mounts,
+                path_history=after.path_history,
+                path_services=after.path_services,
+            )
     return False
 
 

@@ -189,6 +189,14 @@ def test_a_renamed_path_keeps_its_data(project: Project):
     assert "the data of ./data/db is in a volume" in refused.stderr
 
 
+def test_a_directory_of_unchanged_files_is_renamed_without_a_setting(project: Project):
+    for path in ("nginx", "proxy"):
+        compose = f"services: {{web: {{{IDLE}, volumes: ['./{path}:/conf']}}}}"
+        project.write({"compose.yaml": compose, f"{path}/site.conf": path})
+        deploy(project)
+    assert project.exec("web", "cat /conf/site.conf") == "proxy"
+
+
 def test_a_directory_that_an_earlier_release_left_on_a_node_stops_the_deploy(project: Project):
     project.write({"compose.yaml": f"services: {{db: {{{IDLE}, volumes: ['./postgres:/data']}}}}"})
     hosts = project.target.hosts[:2]

@@ -263,7 +263,7 @@ class World(Simulation):
         generations = path_files.find_task_generations(self.view, service, spec) or {}
         for volume, image in project_volume_images(spec).items():
             is_current = generations[volume].image == image if volume in generations else is_starting
-            if is_current:
+            if image and is_current:
                 self.project_files[self.container(task).stack] = self.uploaded_files[image.rpartition(":")[2]]
 
     def volume_of(self, task: Task) -> RowVolume:

@@ -9,6 +9,7 @@ from common.compose.errors import ComposeError
 from common.compose.project import translate_project
 from common.composefile.normalize import normalize_project
 from common.projectfiles.deployed import DeployedPaths, data_mounts
+from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, WRITTEN
 from tests.unit.common.projectfiles.test_project_path_plan import after, checkout, load, mounts_of, plan
 
 DATABASE = {"db": ["./postgres:/data"]}
@@ -51,6 +52,25 @@ def test_both_settings_in_the_refusal_work(tmp_path, before, renamed, is_down):
     emptied = plan(checkout(directory, {"db": renamed}, extra=start_empty), deployed)
     assert not set(data_mounts(first.project)) <= set(data_mounts(emptied.project))
     assert mounts_of(plan(checkout(directory, {"db": renamed}), after(emptied)), "db") == mounts_of(emptied, "db")
+
+
+@pytest.mark.parametrize("usage", [UNKNOWN, WRITTEN, DELIVERED])
+def test_only_volumes_that_may_hold_data_stop_a_rename(tmp_path, usage):
+    deployed = after(plan(checkout(tmp_path, {"db": ["./conf:/conf", "./postgres:/data"]})))
+    usages = {"shop_path.conf": TRACKED, "shop_path.postgres": usage}
+    checkout(tmp_path, {"db": ["./etc:/conf", "./pg:/data"]})
+    with pytest.raises(ComposeError, match=re.escape(MOVE)):
+        plan(tmp_path, deployed, check=lambda request: {"Usage": usages[request["Volume"]]})
+
+
+@pytest.mark.parametrize("mounts", [[], ["./logs:/logs"], [".:/app"], [".:/app:ro", "./postgres:/data"]])
+@pytest.mark.parametrize("setting", ["moved_from: ./postgres", "replaces: ./a", "moved_from: ./postgres, copies: 1"])
+def test_an_unused_move_is_a_note(tmp_path, mounts, setting):
+    first = plan(checkout(tmp_path, {"db": mounts}))
+    second = plan(
+        checkout(tmp_path, {"db": mounts}, extra=f"x-shoal: {{paths: {{./pg: {{{setting}}}}}}}"), after(first)
+    )
+    assert second.notes == ["x-shoal.paths../pg is unused: no service mounts that path"]
 
 
 def test_a_move_does_not_change_the_service(tmp_path):
