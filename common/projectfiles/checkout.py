@@ -10,12 +10,13 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from common.fs.local_git import GitError, find_work_tree, query_git, run_git
+from common.fs.local_git import GitError, find_work_tree, query_git, read_git_text, run_git
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import DIRECTORY, Listing, ancestors, encode_name, format_digest, parent_name
 from common.projectfiles.manifest import FileTracking, find_project_root
 
 _SUBMODULE_MODE = "160000"
+_DIRECTORY_MODE = "040000"
 _CHECKOUT_ID_LENGTH = 12
 
 
@@ -48,7 +49,17 @@ class PathCheckout:
         # On macOS, Git precomposes names that the file system keeps decomposed.
         untracked = {name for name in listing.keys() - tracked if unicodedata.normalize("NFC", name) not in tracked}
         outermost = (name for name in untracked if parent_name(name) not in untracked)
-        return FileTracking(self.id, untracked=sorted(map(encode_name, outermost)))
+        tracking = FileTracking(self.id, untracked=sorted(map(encode_name, outermost)))
+        return tracking.with_repository(self.locate_repository())
+
+    def locate_repository(self) -> str:
+        """Return the encoded location of the path's working tree relative to the project, or "" if there is none."""
+        root = find_work_tree(self._directory)
+        if root is None:
+            return ""
+        with suppress(ValueError):  # on Windows, a link can lead to another drive
+            root = Path(os.path.relpath(root, os.path.realpath(self._project_root)))
+        return encode_name(root.as_posix())
 
     def find_absent_parts(self) -> set[str]:
         """Return the submodules that are not initialized, and the files that a sparse checkout omits."""
@@ -85,12 +96,16 @@ class PathCheckout:
             return False
         return query_git(self._directory, "rev-parse", "--is-shallow-repository") == "true"
 
-    def is_removed_by_commit(self) -> bool:
-        """Return whether the history has the path, and the current commit does not."""
-        if not find_work_tree(self._directory):
+    def is_absent_from_commit(self) -> bool:
+        """Return whether the current commit is known to lack the path. A submodule that is not initialized may have it."""
+        root = find_work_tree(self._directory)
+        if root is None:
             return False
+        name = (self._directory / self._relative).relative_to(root).as_posix()
         try:
-            return not self._list("ls-tree", "HEAD") and any(self._list_deletions(""))
+            if _read_committed_mode(root, name):
+                return False
+            return all(_read_committed_mode(root, outer) in ("", _DIRECTORY_MODE) for outer in ancestors(name))
         except GitError:
             return False
 
@@ -125,3 +140,8 @@ class PathCheckout:
             return CONTENT_NAME
         inner = relative.removeprefix(f"{self._relative}/")
         return f"{CONTENT_NAME}/{inner}"
+
+
+def _read_committed_mode(root: Path, name: str) -> str:
+    """Return the mode of a name in the current commit, or "" if it has none. Raises GitError."""
+    return read_git_text(root, "ls-tree", "HEAD", "--", f":(literal){name}").partition(" ")[0]

@@ -141,7 +141,7 @@ class GenerationPlanner:
         rules = IgnoreRules(read_ignore_files(source.path, source.location, listing))
         if rules.find_root(CONTENT_NAME, is_directory=True):
             return ""
-        if not (self.is_followed or PathCheckout(source.path, source.location).is_removed_by_commit()):
+        if not (self.is_followed or PathCheckout(source.path, source.location).is_absent_from_commit()):
             return ""
 
         files = self._describe_checkout(source, content, listing, digest).with_tracking(is_missing=True)
@@ -218,9 +218,9 @@ class GenerationPlanner:
         return NextFiles(listing, manifest, digest)
 
     def _read_tracking(self, source: PathSource, listing: Listing) -> FileTracking:
-        if self.is_followed:
-            return FileTracking(FOLLOWED_CHECKOUT, untracked=[])
         checkout = PathCheckout(source.path, source.location)
+        if self.is_followed:
+            return FileTracking(FOLLOWED_CHECKOUT, untracked=[]).with_repository(checkout.locate_repository())
         try:
             return checkout.read_tracking(listing)
         except GitError as error:

@@ -16,6 +16,8 @@ from common.projectfiles.listing import Listing, as_valid_unicode, relative_name
 MANIFEST_NAME = "manifest.json"
 TRACKING_NAME = "tracking.json"  # separate, because version 0.3.0 rejects a manifest with more fields
 FOLLOWED_CHECKOUT = "followed"
+# Marks an entry of `FileTracking.untracked` that matches no file. Earlier versions would reject another field.
+_REPOSITORY_PREFIX = "repository:"
 _IGNORE_FILE = ".gitignore"
 _MAX_IGNORE_FILE_SIZE = 1 << 18  # bytes
 
@@ -37,6 +39,15 @@ class FileTracking(NamedTuple):
     deleted: Mapping[str, Sequence[str]] = {}
     was_clean: bool = False
     is_missing: bool = False
+
+    @property
+    def repository(self) -> str:
+        """The working tree that tracks the files, relative to the project. Versions before 0.6.0 have ""."""
+        entries = (name for name in self.untracked or () if name.startswith(_REPOSITORY_PREFIX))
+        return next(entries, "").removeprefix(_REPOSITORY_PREFIX)
+
+    def with_repository(self, repository: str) -> FileTracking:
+        return self._replace(untracked=[_REPOSITORY_PREFIX + repository, *(self.untracked or ())])
 
     def encode(self) -> bytes:
         return json.dumps(self).encode()

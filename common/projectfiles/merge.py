@@ -239,9 +239,8 @@ class _MergePlanner:
             self._plan.conflicts.append(name)
 
     def _is_deletable(self, name: str) -> bool:
-        if self._tracking.is_missing:  # its files may belong to another repository
-            is_followed = self._tracking.checkout == self._delivered.manifest.tracking.checkout == FOLLOWED_CHECKOUT
-            return (is_followed or self._is_in_history(name)) and not self._was_untracked(name)
+        if self._tracking.is_missing:
+            return (self._is_same_repository or self._is_in_history(name)) and not self._was_untracked(name)
         if not self._was_untracked(name):
             return True
         if self._policy != FILES:
@@ -300,6 +299,18 @@ class _MergePlanner:
                 break
             root = directory
         return root
+
+    @cached_property
+    def _is_same_repository(self) -> bool:
+        """Whether this checkout's repository tracked the delivered files. A path can also be a clone of another one."""
+        former = self._delivered.manifest.tracking
+        if former.untracked is None or self._tracking.untracked is None:
+            return False
+        if former.checkout == self._tracking.checkout == FOLLOWED_CHECKOUT:
+            return True
+        if former.repository:
+            return former.repository == self._tracking.repository
+        return self._tracking.was_clean
 
     @cached_property
     def _has_common_files(self) -> bool:

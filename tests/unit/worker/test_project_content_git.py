@@ -1,5 +1,6 @@
 """Tests with real Git repositories that tracked files follow the checkout, and that untracked ones are protected."""
 
+import shutil
 from unittest.mock import patch
 
 import pytest
@@ -242,6 +243,60 @@ def test_a_missing_directory_keeps_the_files_of_a_nested_clone(volume, is_follow
     volume.is_followed = is_followed
     volume.up()
     assert volume.files() == {"main": "another repository's"}
+
+
+@pytest.mark.parametrize("is_read_only", [True, False])
+def test_a_shallow_clone_deletes_the_tracked_files_of_a_removed_directory(volume, is_read_only):
+    if is_read_only:
+        make_read_only(volume)
+    write_files(volume.checkout, {"key": "1", "edited": "1"})
+    volume.commit()
+    write_files(volume.checkout, {"upload": "real"})
+    volume.up()
+    edits = {} if is_read_only else {"edited": "by the application"}
+    write_files(volume.content, edits)
+
+    shutil.rmtree(volume.checkout)
+    volume.ignore("key")
+    volume.commit()
+    volume.clone(*SHALLOW)
+    assert "./app/main" in volume.up()
+    volume.up()
+    assert volume.files() == {"key": "1", "upload": "real", **edits}
+
+
+@pytest.mark.parametrize("is_same_job", [True, False])
+def test_a_removed_directory_of_an_unknown_repository_is_emptied_only_after_clean_deploys(volume, is_same_job):
+    with patch.object(PathCheckout, "locate_repository", return_value=""):
+        volume.up()
+    shutil.rmtree(volume.checkout)
+    volume.ignore()
+    volume.commit()
+    volume.clone(*SHALLOW)
+    if is_same_job:
+        record_source(volume)
+    volume.up()
+    assert ("main" not in volume.files()) == is_same_job
+
+
+@pytest.mark.parametrize("has_git", [True, False])
+def test_a_directory_that_only_the_checkout_lacks_keeps_its_files(volume, has_git):
+    volume.up()
+    volume.clone(*SHALLOW, "--sparse")
+    record_source(volume)
+    if not has_git:
+        shutil.rmtree(volume.checkout.parent / ".git")
+    assert not volume.checkout.exists()
+    volume.up()
+    assert volume.files() == {"main": "1"}
+
+
+@pytest.mark.parametrize("options", [(), ("--sparse",)])
+def test_a_path_inside_an_uninitialized_submodule_has_not_left_the_commit(volume, tmp_path, options):
+    add_submodule(volume, tmp_path, "app/theme")
+    volume.clone(*SHALLOW, *options)
+    assert not PathCheckout("app/theme/css", str(volume.checkout / "theme/css")).is_absent_from_commit()
+    assert PathCheckout("app/other/css", str(volume.checkout / "other/css")).is_absent_from_commit()
 
 
 def test_a_repository_that_git_cannot_read_deletes_no_untracked_file(volume):
