@@ -57,13 +57,15 @@ class StatusReport:
     def lines(self) -> list[str]:
         heading = [*self._heading(), *self._maintenance_section(), *self._request_section()]
         volumes = self._volume_section()
-        height = self._limit(HEIGHT) - len(heading) - len(volumes)
+        height = self._limit(HEIGHT) - len(heading) - len(volumes) - len(self._failover_section(0))
         left_by_services = height - len(self._service_section(_UNLIMITED)) - len(self._restart_section(0))
         problems = self._problem_section(max(left_by_services, _MIN_PROBLEM_HEIGHT))
         services = self._service_section(height - len(problems) - len(self._restart_section(0)))
         restarts = self._restart_section(height - len(problems) - len(services))
         lines = [*heading, *services, *restarts, *volumes, *problems]
-        return [truncate_to_width(line, WIDTH) for line in lines] if self._trunc else lines
+        if self._trunc:
+            lines = [truncate_to_width(line, WIDTH) for line in lines]
+        return [*lines, *self._failover_section(self._limit(HEIGHT) - len(lines))]
 
     def _limit(self, lines: int) -> int:
         return lines if self._trunc else _UNLIMITED
@@ -188,6 +190,21 @@ class StatusReport:
         has_backups = volume["LastBackupAt"] or volume["BackupTarget"]
         backup = _format_optional_age(volume["LastBackupAt"]) if has_backups else "not scheduled"
         return self._short_name(volume["Name"]), node, copies, _format_lag(volume["LagSeconds"]), backup
+
+    def _failover_section(self, height: int) -> list[str]:
+        """Show the fixes in full, because users copy them. If they do not fit, only name the services."""
+        blocked = self._status.get("CannotFailOver", ())
+        lines = []
+        for each in blocked:
+            text = f"{self._short_name(each['Service'])} cannot fail over: {each['Reason']}. {each['Remedy']}"
+            lines += ["", *textwrap.wrap(escape_control_chars(text), WIDTH, break_on_hyphens=False)]
+            lines += (f"  {escape_control_chars(line)}" for line in each["Lines"])
+        if not lines or len(lines) <= height:
+            return lines
+
+        names = ", ".join(self._short_name(each["Service"]) for each in blocked)
+        summary = f"Cannot fail over (add --no-trunc for the fixes): {names}"
+        return textwrap.wrap(summary, WIDTH, max_lines=_MAX_TEXT_LINES, placeholder=" …", break_on_hyphens=False)
 
     def _problem_section(self, height: int) -> list[str]:
         rows = [self._problem_lines(problem) for problem in self._status["Problems"]]

@@ -6,8 +6,8 @@ import shlex
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.keys import check_compose_keys
-from common.compose.values import ValueParser, as_bool, as_command, as_str, translate_keys_to_api_fields
+from common.compose.keys import check_compose_keys, require_compose_map
+from common.compose.values import ValueParser, as_bool, as_command, as_labels, as_str, translate_keys_to_api_fields
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL
 from common.notation.backups import format_backup_label
 from common.notation.renamed import VOLUME_KEYS
@@ -56,6 +56,16 @@ def translate_volume_options(entry: dict[str, Any], where: str) -> dict[str, str
         if labels and entry.get(other):
             raise ComposeError(path, f"{', '.join(options)} cannot be combined with {other}: {reason}")
     return {**labels, **_empty_policy_labels(options, labels, path)}
+
+
+def requests_replicas(entry: dict[str, Any]) -> bool:
+    """Return whether a volume entry sets `copies`. Its other keys may still have their old names."""
+    try:
+        labels = as_labels(entry.get("labels"), "")
+        options = require_compose_map(entry.get("x-shoal"), "")
+    except ComposeError:
+        return False
+    return str(options.get("copies", labels.get(COPIES_LABEL, 0))) != "0"
 
 
 def parse_volume_options(options: dict[str, Any], where: str) -> dict[str, str]:

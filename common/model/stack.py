@@ -109,6 +109,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     """Holds the body of POST /shoal/v1/cluster/stacks/{name}.
 
     - `images`, `credentials`: pinned images and X-Registry-Auth headers, by service.
+    - `image_volumes`: the VOLUME paths of the images that the daemon could inspect, by service.
     - `build_inputs`: a digest of the files and settings in the `build` section, by service. Plans compare it.
     - `contents`: data keyed by secrets.NAME or configs.NAME.
     - `templates`: the uses of variables, keyed by SECTION.NAME, and by PROJECT_TEMPLATE for the rest.
@@ -173,6 +174,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     built_services: list[str] = []
     other_projects: dict[str, list[str]] = {}
     accepted_differences: list[str] = []
+    image_volumes: dict[str, list[str]] = {}
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

@@ -73,6 +73,15 @@ class ProblemJson(TypedDict):
     Remedy: str
 
 
+class BlockedFailoverJson(TypedDict):
+    """Names a service that cannot fail over. `Lines` is YAML to merge into its compose file."""
+
+    Service: str
+    Reason: str
+    Remedy: str
+    Lines: list[str]
+
+
 class RequestCountsJson(TypedDict):
     Route: str
     Total: int
@@ -91,4 +100,5 @@ class StatusJson(TypedDict):
     CheckingRequests: NotRequired[bool]
     Volumes: list[VolumeStatusJson]
     Problems: list[ProblemJson]
+    CannotFailOver: NotRequired[list[BlockedFailoverJson]]
     Requests: NotRequired[list[RequestCountsJson]]  # with requests=1

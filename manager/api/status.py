@@ -17,6 +17,7 @@ from common.model.stack import ROLLED_BACK
 from common.reasons import ErrorCode
 from common.responses.stacks import SourceJson
 from common.responses.status import (
+    BlockedFailoverJson,
     ClusterStatusJson,
     DeployStatusJson,
     ProblemJson,
@@ -37,6 +38,8 @@ from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import replication_lag
 from manager.stacks.builds import describe_sync_failure
+from manager.stacks.failover_blockers import find_blocked_services
+from manager.stacks.revisions import find_stack
 from manager.stacks.serving import describe_serving
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.maintenance import list_maintenance_routes
@@ -119,6 +122,9 @@ class StatusApi(Endpoints):
             "CheckingRequests": any(is_checking_requests(view, service) for service in services),
             "Volumes": [_volume_json(view, placement) for placement in placements],
             "Problems": [_finding_json(finding, visible_stacks) for finding in findings],
+            "CannotFailOver": [
+                each for name in sorted(deployed - {""}) for each in _blocked_failovers_json(view, name)
+            ],
         }
 
 
@@ -156,6 +162,15 @@ def _finding_json(finding: Finding, visible_stacks: set[str]) -> ProblemJson:
         "Text": f"{finding.node}: {finding.text}" if finding.node else finding.text,
         "Remedy": finding.remedy,
     }
+
+
+def _blocked_failovers_json(view: StoreView, stack_name: str) -> list[BlockedFailoverJson]:
+    stack = find_stack(view, stack_name)
+    project = stack.current_revision.project if stack else {}
+    return [
+        {"Service": each.name, "Reason": each.reason, "Remedy": each.remedy, "Lines": each.lines}
+        for each in find_blocked_services(view, stack_name, project)
+    ]
 
 
 def _service_json(view: StoreView, service: Service, verdict: ServiceVerdict, level: str) -> ServiceStatusJson:

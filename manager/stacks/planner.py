@@ -19,6 +19,7 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
+from manager.stacks.failover_blockers import find_blocked_services
 from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
@@ -129,11 +130,15 @@ def plan_deploy(
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
-    revised = record_reported_notes(planner.planned_view, revised, prepared.services)
+    project = revised.current_revision.project
+    blocked = find_blocked_services(planner.planned_view, name, project, deployment.image_volumes)
+    failover_notes = {service.key: service.to_note() for service in blocked if service.key in prepared.services}
+    revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
     notes += foreign_volume_warnings(view, name, prepared.services)
     notes += planner.warnings
+    notes += failover_notes.values()
     notes += maintenance_notes
     notes += update_config_warnings(prepared)
     notes += inferred_order_warnings(view, prepared)

@@ -1,4 +1,4 @@
-"""Keeps a repeated deploy quiet about conditions that users often accept: a volume with several writers, and only two servers.
+"""Keeps a repeated deploy quiet about conditions that users often accept: several writers, only two servers, and no failover.
 
 A deploy records these notes in the stack, and later deploys omit them for as long as they apply. A dry run reports them all.
 The record is needed because a condition can also start with a change to the cluster, which no comparison of revisions shows.
@@ -18,7 +18,9 @@ from manager.state.volumes import shared_volume_warnings
 from manager.store.base import StoreView
 
 
-def record_reported_notes(planned_view: StoreView, stack: Stack, deployed: Mapping[str, ServiceSpec]) -> Stack:
+def record_reported_notes(
+    planned_view: StoreView, stack: Stack, deployed: Mapping[str, ServiceSpec], failover_notes: Mapping[str, str]
+) -> Stack:
     """Return `stack` with the current notes of the deployed services. Those that a partial deploy leaves out keep theirs."""
     defined = stack.current_revision.project.get("services", {})
     reported = {key: notes for key, notes in stack.reported_notes.items() if key in defined and key not in deployed}
@@ -31,6 +33,8 @@ def record_reported_notes(planned_view: StoreView, stack: Stack, deployed: Mappi
         ]
         if warnings:
             reported[key] = [format_service_note(key, text) for text in warnings]
+        if key in failover_notes:
+            reported.setdefault(key, []).append(failover_notes[key])
     return replace(stack, reported_notes=reported)
 
 

@@ -50,7 +50,7 @@ class LimitedRegistry(FakeRegistry):
     def index(self, tag: str, **contents: bytes) -> str:
         """Publish an index with one image for each architecture, and return its digest."""
         entries = [
-            self.image(name, [layer({"file": data})], pack="", architecture=name)
+            self.image(name, [layer({"file": data})], pack="", architecture=name, Volumes={"/data": {}})
             | {"platform": {"os": "linux", "architecture": name}}
             for name, data in contents.items()
         ]
@@ -65,6 +65,7 @@ class Node:
         self.store = store
         self.image = f"{registry.host}/app:1"
         self.deployed = ""  # the image of the service shop_web
+        self.volumes: dict[str, Any] = {}
         self.other_node_response: Any = {"Present": False}
         self.restart()
 
@@ -88,7 +89,9 @@ class Node:
 
     async def resolve(self, given: PinnedImage | None = None, **settings: Any) -> Deployment:
         service = {"image": self.image, "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}, **settings}
-        deployment = Deployment(project={"services": {"web": service}}, images={"web": given} if given else {})
+        deployment = Deployment(
+            project={"services": {"web": service}, "volumes": self.volumes}, images={"web": given} if given else {}
+        )
         fake: Any = self
         lookup = ClusterImageLookup("shop", self.store, fake, fake)
         return await pin_deployment_images(self.distribution, deployment, {}, {}, lookup)
@@ -140,6 +143,26 @@ async def test_image_that_another_node_may_have_is_accepted(response: object) ->
     async with running_node() as node:
         node.other_node_response = response
         assert await node.pin() == PinnedImage()
+
+
+async def test_image_volumes_are_downloaded_once_and_only_for_a_replicated_stack() -> None:
+    async with running_node() as node:
+        digest = node.registry.index("1", amd64=b"", arm64=b"")
+        assert (await node.resolve()).image_volumes == {}
+
+        node.volumes = {"data": {"x-shoal": {"copies": 1}}}
+        node.registry.limited = ("GET",)
+        limited = await node.resolve()
+        assert (limited.images["web"].digest, limited.image_volumes) == (digest, {})
+
+        for methods in ((), ("GET",)):
+            node.registry.limited = methods
+            assert (await node.resolve()).image_volumes == {"web": ["/data"]}
+
+        node.registry.limited = ()
+        node.volumes = {}
+        await node.pull()
+        assert (await node.resolve()).image_volumes == {"web": ["/data"]}
 
 
 async def test_unchanged_image_causes_no_manifest_download_even_after_a_restart() -> None:

@@ -96,6 +96,13 @@ class ClusterImageLookup:
         except NotFound:
             return None
 
+    def find_local_volumes(self, reference: ImageReference) -> list[str] | None:
+        """Return the VOLUME paths of this node's copy of the image, if it has one."""
+        try:
+            return sorted(self.images.find(str(reference)).config.config.volumes or ())
+        except NotFound:
+            return None
+
     def find_pull_time(self, tag: ImageReference, digest: str) -> datetime:
         """Return when a user last pulled `tag` to this node and got `digest`, or EPOCH. Pulls of tasks do not count."""
         catalog = self.images.components.catalog

@@ -26,6 +26,7 @@ from common.compose.images import (
 )
 from common.compose.names import is_compose_mode
 from common.compose.service_names import cluster_service_name
+from common.compose.volume_options import requests_replicas
 from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from common.model import Deployment, PinnedImage
 from common.text.image_reference import ImageReference, parse_reference
@@ -46,6 +47,7 @@ from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 
 _MAX_CONCURRENT_QUERIES = 8
+_VOLUME_QUERY_TIMEOUT = 5.0  # seconds; the result is only used for advice
 
 T = TypeVar("T")
 
@@ -84,13 +86,50 @@ async def pin_deployment_images(
         for request in requests
         if request.image.credentials != ANONYMOUS
     }
+    image_volumes = await _find_image_volumes(resolver, deployment, requests, resolved, lookup) if lookup else {}
     return replace(
         deployment,
+        image_volumes=image_volumes,
         images=deployment.images | resolved,
         resolved_tags=pull_times,
         credentials=client_auth | deployment.credentials,
         notes=[*deployment.notes, *sorted(resolver.notes)],
     )
+
+
+async def _find_image_volumes(
+    resolver: _ImageResolver,
+    deployment: Deployment,
+    requests: Iterable[_ServiceRequest],
+    pins: Mapping[str, PinnedImage],
+    lookup: ClusterImageLookup,
+) -> dict[str, list[str]]:
+    """Return the known VOLUME paths by service. A download counts toward pull limits, so only stacks that can fail over cause one."""
+    is_replicated = any(map(requests_replicas, deployment.project.get("volumes", {}).values()))
+    volumes: dict[str, list[str]] = {}
+
+    async def inspect(request: _ServiceRequest) -> None:
+        pin = pins.get(request.key, PinnedImage())
+        if pin.error or pin.digest == UNBUILT_DIGEST or not is_compose_mode(request.service):
+            return
+        image = request.image.at_digest(pin.digest) if pin.digest else request.image
+        with suppress(ShoalError, TimeoutError):
+            if (paths := lookup.find_local_volumes(image.reference)) is not None:
+                volumes[request.key] = paths
+            elif is_replicated and await _will_pull_new_image(request, pin, lookup):
+                volumes[request.key] = await resolver.fetch_volumes(image)
+
+    await asyncio.gather(*map(inspect, requests))
+    return volumes
+
+
+async def _will_pull_new_image(request: _ServiceRequest, pin: PinnedImage, lookup: ClusterImageLookup) -> bool:
+    deployed = await lookup.find_deployed_image(request.key)
+    if deployed and deployed.has_name(request.image.reference) and pin.digest in ("", deployed.reference.digest):
+        return False
+    if pin.digest:
+        return True
+    return request.given is None and not await lookup.may_any_node_have(request.image.name)
 
 
 class _Image(NamedTuple):
@@ -144,6 +183,11 @@ class _ImageResolver:
         if error := await self._find_missing_mounted_image(request, lookup):
             return PinnedImage(error=error)
         return pin
+
+    async def fetch_volumes(self, image: _Image) -> list[str]:
+        """Return the image's VOLUME paths from its registry. Raises ShoalError, TimeoutError."""
+        async with asyncio.timeout(_VOLUME_QUERY_TIMEOUT):
+            return await self._query(self._distribution.list_volumes, image)
 
     async def _resolve_like_swarm(self, request: _ServiceRequest) -> PinnedImage | None:
         """Pin the tag if its registry has it. A missing image is left for the tasks to report."""

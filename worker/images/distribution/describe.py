@@ -1,4 +1,4 @@
-"""Reads from a registry which platforms an image supports, without downloading the image."""
+"""Reads from a registry which platforms an image supports and which volumes it declares, without downloading the image."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from common.errors import NotFound
 from worker.images.config import parse_image_config
 from worker.images.distribution.media import INDEX_TYPES
-from worker.images.distribution.platforms import Platform, best_platform_index, platform_of
+from worker.images.distribution.platforms import Platform, best_platform_index, host_platform, platform_of
 from worker.images.distribution.pull import parse_image_index, parse_image_manifest
 from worker.images.distribution.repository import RegistryRepositoryClient
 
@@ -42,6 +42,7 @@ class ImageDescriber:
 
     def __init__(self) -> None:
         self._cache: dict[tuple[str, str], ImageDescription] = {}  # by repository and digest, oldest first
+        self._volumes: dict[tuple[str, str], list[str]] = {}  # likewise
 
     async def describe(self, repository: RegistryRepositoryClient) -> ImageDescription:
         """Describe the repository's reference. The registry authorizes every call, even if the description is cached."""
@@ -56,6 +57,21 @@ class ImageDescriber:
         if len(self._cache) > MAX_CACHED_DESCRIPTIONS:
             del self._cache[next(iter(self._cache))]
         return description
+
+    async def list_volumes(self, repository: RegistryRepositoryClient) -> list[str]:
+        """Return the image's VOLUME paths, preferably for this node's platform."""
+        description = await self.describe(repository)
+        if not description.manifest_digests:
+            return []
+        digest = description.manifest_digest_for(host_platform()) or description.manifest_digests[0]
+        key = (repository.reference.name, digest)
+        if key not in self._volumes:
+            manifest = parse_image_manifest(await repository.fetch_manifest(digest))
+            image = parse_image_config(await repository.fetch_small_blob(manifest.config.digest))
+            self._volumes[key] = sorted(image.config.volumes or ())
+            if len(self._volumes) > MAX_CACHED_DESCRIPTIONS:
+                del self._volumes[next(iter(self._volumes))]
+        return self._volumes[key]
 
 
 async def _fetch_description(repository: RegistryRepositoryClient, name: str) -> ImageDescription:

@@ -130,6 +130,10 @@ class RegistryOperations:
         """Return the manifest of each platform of a reference at its registry."""
         return await self._query(reference, credentials, self._describer.describe, is_optional=False)
 
+    async def list_volumes(self, reference: ImageReference, credentials: RegistryCredentials) -> list[str]:
+        """Return the VOLUME paths of a reference at its registry."""
+        return await self._query(reference, credentials, self._describer.list_volumes, is_optional=False)
+
     async def resolve_digest(
         self, reference: ImageReference, credentials: RegistryCredentials, *, is_optional: bool = False
     ) -> str:
