@@ -81,6 +81,20 @@ def stack_of_project_volume(name: str) -> str:
     return stack if separator else ""
 
 
+def is_root_volume(name: str) -> bool:
+    """Return whether the volume holds `.`, a whole project."""
+    return path_of_volume(stack_of_project_volume(name), name) == "."
+
+
+def root_volume_around(name: str) -> str:
+    """Return the name for the stack's volume of `.`, or "" unless the named volume holds a path inside the project."""
+    stack = stack_of_project_volume(name)
+    path = path_of_volume(stack, name)
+    if not path or not path_below(".", path) or ".." in path.split("/"):
+        return ""
+    return project_volume_name(stack, ".")
+
+
 def _escape_byte(match: re.Match[bytes]) -> bytes:
     return b"--" + match[0].hex().encode()
 

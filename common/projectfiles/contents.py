@@ -49,7 +49,8 @@ _POLICY_DESCRIPTIONS = {
 class PathSource(NamedTuple):
     """Describes a path to decide on. `location` is where it is on this machine, and `where` is its key in the compose file.
 
-    `nested` maps the relative paths inside it that have their own volumes to their mount points.
+    `nested` maps the relative paths inside it that have their own volumes to their mount points. `unmounted` lists those that no
+    service sees, which are neither sent nor deleted.
     """
 
     path: str
@@ -60,6 +61,7 @@ class PathSource(NamedTuple):
     deployed: DeployedContent
     volume: str
     cache_directory: str = ""
+    unmounted: Collection[str] = ()
 
 
 class PathContent(NamedTuple):
@@ -161,7 +163,7 @@ def _scan(source: PathSource, *, skip_databases: bool) -> ScannedPath:
     try:
         scanned = scan_path(
             source.location,
-            excluded=source.nested,
+            excluded=[*source.nested, *source.unmounted],
             skip_databases=skip_databases,
             limits=limits,
             cache_directory=source.cache_directory,

@@ -208,10 +208,11 @@ class GenerationPlanner:
         return comparison.is_unchanged
 
     def _describe_checkout(self, source: PathSource, content: PathContent, listing: Listing, digest: str) -> NextFiles:
-        manifest = read_ignore_files(source.path, source.location, listing)
+        unmounted = [f"{CONTENT_NAME}/{relative}" for relative in source.unmounted]
+        manifest = read_ignore_files(source.path, source.location, [*listing, *unmounted])
         tracking = self._read_tracking(source, listing)
         manifest = manifest._replace(
-            kept=[*map(encode_name, content.databases)],
+            kept=[*map(encode_name, (*content.databases, *unmounted))],
             has_owners=sys.platform == "linux" and content.policy != DATA,
             tracking=tracking._replace(senders={CONTENT_NAME: tracking.checkout}),
         )

@@ -15,21 +15,21 @@ class VolumeLayout:
     """Assigns paths to volumes. A volume is identified by its root, the path that it holds.
 
     `existing` lists the roots of the volumes that exist. `configured` lists the paths that have settings of their own.
-    `unplaced` lists those whose volume has no primary, such as config files. They do not fall into an existing outer volume.
+    `separate` lists those that do not fall into an existing outer volume, because it has no data of theirs.
     """
 
     def __init__(
-        self, writable: Iterable[str], existing: Collection[str], configured: Collection[str], unplaced: Collection[str]
+        self, writable: Iterable[str], existing: Collection[str], configured: Collection[str], separate: Collection[str]
     ) -> None:
         self._existing = existing
-        self._unplaced = unplaced
+        self._separate = separate
         self._roots: set[str] = set()
         for path in sorted(writable, key=_depth):
             self._roots.add(self._choose_root(path, is_configured=path in configured))
 
     def _choose_root(self, path: str, *, is_configured: bool) -> str:
         existing = nearest_ancestor(path, self._existing)
-        if existing and path not in self._unplaced:
+        if existing and path not in self._separate:
             return existing
         ancestor = nearest_ancestor(path, self._roots)
         # A mount of the whole project holds source code, and the directories inside it that are mounted separately hold data.

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import posixpath
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from common.fs.local_files import open_scanned_file
 from common.fs.local_git import find_work_tree
-from common.projectfiles.listing import Listing, as_valid_unicode, relative_name
+from common.projectfiles.listing import as_valid_unicode, relative_name
 
 MANIFEST_NAME = "manifest.json"
 TRACKING_NAME = "tracking.json"  # separate, because version 0.3.0 rejects a manifest with more fields
@@ -73,13 +73,13 @@ class FilesManifest(NamedTuple):
         return json.dumps([self.location, self.ignore_files, self.kept, self.has_owners]).encode()
 
 
-def read_ignore_files(path: str, location: str, listing: Listing) -> FilesManifest:
+def read_ignore_files(path: str, location: str, names: Iterable[str]) -> FilesManifest:
     """Return a manifest with the `.gitignore` files above and inside the project path at `location`. Blocking."""
     source = Path(location)
     project_root = find_project_root(path, source)
     root = find_work_tree(project_root) or project_root
     texts = {}
-    for directory in _ignore_directories(root, source, listing):
+    for directory in _ignore_directories(root, source, names):
         with suppress(OSError), open(directory / _IGNORE_FILE, "rb", opener=open_scanned_file) as file:
             texts[_relative_to(root, directory)] = file.read(_MAX_IGNORE_FILE_SIZE).decode("utf-8-sig", "replace")
     return FilesManifest(_relative_to(root, source), texts)
@@ -91,9 +91,9 @@ def find_project_root(path: str, source: Path) -> Path:
     return [source, *source.parents][min(depth, len(source.parents))]
 
 
-def _ignore_directories(root: Path, source: Path, listing: Listing) -> Iterator[Path]:
+def _ignore_directories(root: Path, source: Path, names: Iterable[str]) -> Iterator[Path]:
     yield from (directory for directory in source.parents if directory.is_relative_to(root))
-    for name in listing:
+    for name in names:
         if name.endswith(f"/{_IGNORE_FILE}"):
             yield source / posixpath.dirname(relative_name(name))
 

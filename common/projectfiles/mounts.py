@@ -52,8 +52,10 @@ from common.projectfiles.layout import VolumeLayout, nearest_ancestor
 from common.projectfiles.listing import FileEntry
 from common.projectfiles.moves import PathMoves, without_move_settings
 from common.projectfiles.parent_mounts import find_included_roots, is_parent_directory
+from common.projectfiles.project_root import find_separable_paths, list_unmounted_entries
 from common.projectfiles.replaced import check_data_not_replaced
 from common.projectfiles.sharing import describe_unshared_volume
+from common.projectfiles.usage import fetch_usage, is_unwritten
 
 MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of replicas and set-aside copies
 
@@ -97,9 +99,17 @@ def plan_project_paths(
     current = moves.with_current_paths(deployed)
     generations = GenerationPlanner(stack, current, registry, check, is_followed)
     planner = _MountPlanner(
-        stack, project, without_move_settings(paths), current, moves, generations, cache_directory, keeps_deployed_files
+        stack,
+        project,
+        selected,
+        without_move_settings(paths),
+        current,
+        moves,
+        generations,
+        cache_directory,
+        keeps_deployed_files,
     )
-    plan = planner.plan(selected or project["services"])
+    plan = planner.plan()
     check_data_not_replaced(stack, plan.project, paths, deployed, moves, check)
     plan.notes.extend(paths.describe_unused_moves())
     plan.notes.extend(moves.describe_reused_paths(plan.project))
@@ -111,6 +121,7 @@ class _MountPlanner:
         self,
         stack: str,
         project: Sections,
+        selected: Collection[str],
         paths: ProjectPaths,
         deployed: DeployedPaths,
         moves: PathMoves,
@@ -121,6 +132,7 @@ class _MountPlanner:
         self._cache_directory = cache_directory
         self._stack = stack
         self._project = project
+        self._selected = selected
         self._paths = paths
         self._deployed = deployed
         self._moves = moves
@@ -130,7 +142,7 @@ class _MountPlanner:
         self._locations = {path: source for source, path in paths.by_source.items()}
         self._host_data = find_host_data(project, paths, deployed)
         writable = [path for path in paths.writable if not nearest_ancestor(path, self._host_data)]
-        self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, self._unplaced_paths(writable))
+        self._layout = VolumeLayout(writable, deployed.volumes, paths.settings, self._find_separate_paths(writable))
         self._contents: dict[str, PathContent] = {}
         self._plan = ProjectPathPlan(
             {section: dict(entries) for section, entries in project.items()},
@@ -142,15 +154,33 @@ class _MountPlanner:
             new_volumes=[],
         )
 
+    def _find_separate_paths(self, writable: Collection[str]) -> set[str]:
+        unplaced = self._unplaced_paths(writable)
+        if "." not in self._deployed.volumes or self._moves.stored_path(".") != ".":  # nodes find it by its name
+            return unplaced
+
+        def is_unwritten_in_root(path: str) -> bool:
+            return is_unwritten(fetch_usage(self._generations.check, self._volume_name("."), path))
+
+        others = {*writable} - unplaced
+        return unplaced | find_separable_paths(others, self._deployed, self._unchanged_services(), is_unwritten_in_root)
+
+    def _unchanged_services(self) -> set[str]:
+        """Return the deployed services that a partial deploy or a one-off command leaves as they are."""
+        deployed = set(self._deployed.project.get("services", {}))
+        if self._keeps_deployed_files:
+            return deployed
+        return deployed.difference(self._selected or deployed)
+
     def _unplaced_paths(self, writable: Collection[str]) -> set[str]:
         """Add the config files of a mounted project, because their unchanged copies may have been pruned after `shoal down`."""
         in_project = (path for path in writable if nearest_ancestor(path, self._deployed.volumes) == ".")
         return {*self._deployed.unplaced, *(path for path in in_project if is_config_file(self._locations[path]))}
 
-    def plan(self, selected: Collection[str]) -> ProjectPathPlan:
+    def plan(self) -> ProjectPathPlan:
         for path in self._paths.settings:
             self._check_settings(path)
-        for name in selected:
+        for name in self._selected or self._project["services"]:
             service = self._project["services"][name]
             if service.get("volumes"):
                 mounts = self._rewrite_mounts(service["volumes"], f"services.{name}.volumes")
@@ -338,6 +368,7 @@ class _MountPlanner:
             deployed=self._find_last_content(path, is_volume=is_volume),
             volume=self._volume_name(path),
             cache_directory=self._cache_directory,
+            unmounted=self._find_unmounted_entries(path),
         )
         content = choose_volume_content(source) if is_volume else choose_read_only_content(source)
         content = self._with_image(source, content, is_volume=is_volume)
@@ -351,6 +382,13 @@ class _MountPlanner:
             self._plan.notes.append(f"{display_path(path)} has a volume, so it is copied only if that volume is empty")
         self._contents[path] = content
         return content
+
+    def _find_unmounted_entries(self, root: str) -> list[str]:
+        """Return the rest of the project, if its volume only remains in use for paths inside it."""
+        if root != "." or root in self._locations or any(map(is_parent_directory, self._locations)):
+            return []
+        mounted = [path for path in self._locations if self._layout.find_root(path) == root]
+        return list_unmounted_entries(self._find_location(root), mounted)
 
     def _find_last_content(self, path: str, *, is_volume: bool) -> DeployedContent:
         if path in self._deployed_contents:

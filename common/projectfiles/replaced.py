@@ -122,6 +122,8 @@ class _ReplacementFinder:
         part = path_below(old.target, new.target)
         if not part or (new.root, new.subpath) == (old.root, posixpath.join(old.subpath, part)):
             return False
+        if old.root == "." and _join(self._moves.current_path(new.root), new.subpath) == _join(".", old.subpath, part):
+            return False  # the same path, which takes its files to its own volume (project_root.py)
         former_targets = [mount.target for mount in self._before if mount.service == old.service]
         return _find_innermost([old.target, *former_targets], new.target) == old.target
 

@@ -19,6 +19,7 @@ from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
+from manager.scheduling.scheduler.new_paths import locate_new_paths
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, find_node_affinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
@@ -215,6 +216,8 @@ def _volume_locality_filter(
         name: frozenset((primaries[name],)) if name in primaries else nodes_with_volume(view, name, task.service_id)
         for name in names
     }
+    if service:
+        locations |= locate_new_paths(view, service, task.slot, spec, locations)
     return VolumeLocalityFilter(locations, partial(explain_volume_pinning, view))
 
 

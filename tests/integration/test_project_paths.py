@@ -124,6 +124,19 @@ def test_files_travel_with_the_revision(project: Project):
     assert project.exec("web", "cat /app.conf") == "changed by the application"
 
 
+def test_new_path_inside_the_project_gets_a_volume_with_the_old_tasks_last_writes(project: Project):
+    app = f"{IDLE}, volumes: ['.:/app'], pre_stop: [{{command: [sh, -c, 'mkdir -p /app/data; echo late >>/app/data/log']}}]"
+    project.write({"compose.yaml": f"services: {{app: {{{app}}}}}"})
+    deploy(project)
+
+    db = f"{IDLE}, volumes: ['./data:/data']"
+    project.write({"compose.yaml": f"services: {{app: {{{app}, depends_on: [db]}}, db: {{{db}}}}}"})
+    deploy(project)
+    assert "path.data" in placed_volumes(project)
+    assert project.exec("db", "cat /data/log; echo row >/data/row") == "late"
+    assert project.exec("app", "cat /app/data/log /app/data/row") == "late\nrow"
+
+
 def test_data_survives_deploys_from_any_checkout(project: Project):
     project.write(
         {

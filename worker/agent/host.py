@@ -186,6 +186,7 @@ class EngineTaskHost:
             await self._retention.record_use(container)
             await self.hooks.run_pre_stop(container)
             await self.containers.stop_permanently(container.id)
+            await self._project_mounts.finish(container)
             await self._retention.trim(container)
             return await self._with_exit_message(self._inspect(self._container_id(task_id)))
         except NotFound:

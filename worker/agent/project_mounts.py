@@ -24,8 +24,10 @@ from common.project_paths import (
     FILES_IMAGE_LABEL,
     PATH_KIND_LABEL,
     is_files_image,
+    is_root_volume,
 )
 from common.specs.project_mounts import project_volume_mounts
+from worker.agent.project_splits import ProjectVolumeSplitter
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.synced_mounts import SyncedMounts
@@ -58,6 +60,7 @@ class ProjectMountPreparer:
         self._images = images
         self._volumes = volumes
         self._synced_mounts = synced_mounts
+        self._splitter = ProjectVolumeSplitter(volumes)
         self._generations: dict[str, FilesGeneration] = {}  # by volume. Managers of version 0.2.0 send none
 
     def adopt_generations(self, task: Task) -> None:
@@ -82,6 +85,7 @@ class ProjectMountPreparer:
             return
 
         user, accounts = await self._find_users(container)
+        volumes.sort(key=lambda point: is_root_volume(point.name))  # its delivery removes the files of new paths
         for point in volumes:
             root_accounts = _accounts_at(point, accounts) if user.uid == ROOT.uid else None
             await self._prepare_volume(container, point, user if point.rw else ROOT, root_accounts)
@@ -89,6 +93,9 @@ class ProjectMountPreparer:
             point = container.record.image_mounts[root]
             async with self._mounted(root) as directory:
                 await asyncio.to_thread(_prepare_image_mount, directory, user, _accounts_at(point, accounts))
+
+    async def finish(self, stopped: Container) -> None:
+        await self._splitter.copy_last_writes(stopped)
 
     async def _find_users(self, container: Container) -> tuple[Owner, list[Owner]]:
         """Return the container's user and, if that is root, the accounts that can be given its files."""
@@ -106,12 +113,14 @@ class ProjectMountPreparer:
             async with self._volumes.lock_volume(point.name):
                 volume = Path(self._volumes.get(point.name).mountpoint)
                 with translate_disk_full("the project's files"):
+                    await self._splitter.begin(point)
                     generation = self._generations.get(point.name)
                     if await asyncio.to_thread(_needs_delivery, volume, point, generation):
                         await self._synced_mounts.restore(point)
                         await self._deliver(container, point, volume, image, writer)
                     elif generation and not generation.image:
                         await asyncio.to_thread(deliver_no_files, volume, is_rollback=generation.is_rollback)
+                    await self._splitter.copy_files(point.name)
                     await asyncio.to_thread(prepare_mount_source, volume, point.subpath, writer)
                     if root_accounts is not None:
                         await asyncio.to_thread(grant_volume_access, volume, root_accounts, is_writer=point.rw)

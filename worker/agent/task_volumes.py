@@ -20,6 +20,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import Unavailable
 from common.model import EPOCH, NodeDescription, Task, TaskState, VolumePlacement, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED
+from common.project_paths import root_volume_around
 from common.protocol import wire
 from common.specs.bind_mounts import can_hold_data
 from common.specs.volume_labels import SLOT_TEMPLATE, mount_placement_labels
@@ -138,8 +139,16 @@ class TaskVolumes:
                 continue
             if point.type == "volume" and (retains_data or point.name in self._placements):
                 yield from self._quiescer.find_writers(point.name)
+                yield from self._find_writers_through_root(point.name)
             elif point.type == "bind" and retains_data and can_hold_data(point.source):
                 yield from self._quiescer.find_host_path_writers(point.source)
+
+    def _find_writers_through_root(self, name: str) -> Iterator[Container]:
+        """Yield the containers that predate a project path's volume, and still have that path in the volume of `.`."""
+        root = root_volume_around(name)
+        for writer in self._quiescer.find_writers(root) if root else ():
+            if all(point.name != name for point in writer.record.mounts):
+                yield writer
 
     def _is_shutting_down(self, container: Container) -> bool:
         task = self._tasks.get(container.labels.get(TASK_LABEL, ""))

@@ -205,6 +205,7 @@ import worker.volumes.base
 import worker.volumes.epoch_record
 import worker.volumes.project_index
 import worker.volumes.project_record
+import worker.volumes.project_split
 import worker.volumes.sync_journal
 
 
@@ -387,6 +388,7 @@ FILES: dict[str, Any] = {
     "project files index entry": worker.volumes.project_index.IndexedFile,
     "journal of synced files": worker.volumes.sync_journal.SyncJournal,
     "project files delivery journal": worker.volumes.project_record.DeliveryJournal,
+    "project volume splits": worker.volumes.project_split.PathSplits,
     "project files delivery record": worker.volumes.project_record.StoredDeliveryRecord,
     "volume placement file": worker.volumes.epoch_record.VolumeEpochRecord,
     "replica metadata file": worker.storage.replication.replica_store.ReplicaMetadata,

@@ -1,0 +1,246 @@
+"""Copies a path's files from the volume of `.` to the path's own new volume (common/projectfiles/project_root.py).
+
+The client has seen no application data there, but old tasks keep running during a build and a rolling update. Their changes are therefore
+copied whenever a task starts or stops. The originals stay for a rollback, and a file that changed in the new volume is never replaced.
+All functions block, and raise OSError.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+
+import msgspec
+
+from common.project_paths import CONTENT_NAME
+from common.projectfiles.listing import (
+    ancestors,
+    decode_name,
+    encode_name,
+    is_placeholder,
+    parent_name,
+)
+from common.projectfiles.merge import DeliveredFiles
+from common.projectfiles.tracking import GitStatus
+from worker.runtime.syscalls import open_directory, open_regular_file_in_root, syncfs
+from worker.volumes.project_record import create_file, read_record, write_json
+from worker.volumes.project_tree import ProjectTree, find_status, open_parent, read_json
+
+SPLITS_NAME = "splits.json"  # next to the content of the volume of `.`, so that a restore keeps both consistent
+_STAGED_NAME = "split.new"
+
+FileStamp = tuple[int, int]  # size and modification time, which a copy preserves
+
+
+class PathSplit(msgspec.Struct, frozen=True):
+    """Describes a path that has its own volume. `copied` has the application's files as they were copied, by encoded name."""
+
+    path: str
+    needs_delivered_files: bool = False
+    copied: dict[str, FileStamp] = {}
+
+
+class PathSplits(msgspec.Struct, frozen=True):
+    """Holds the content of SPLITS_NAME."""
+
+    by_volume: dict[str, PathSplit] = {}
+
+
+def read_splits(root_volume: Path) -> dict[str, PathSplit]:
+    with open_directory(root_volume) as root:
+        return (read_json(root, SPLITS_NAME, PathSplits) or PathSplits()).by_volume
+
+
+def begin_split(root_volume: Path, volume: Path, name: str, split: PathSplit) -> None:
+    """Record the split if the volume is new and that of `.` is not. Call this before the first delivery."""
+    if os.path.lexists(root_volume / CONTENT_NAME) and not os.path.lexists(volume / CONTENT_NAME):
+        _write_split(root_volume, name, split)
+
+
+def copy_split_files(root_volume: Path, volume: Path, name: str) -> list[str]:
+    """Apply the changes since the last call. Return the names of the files that have changed in both volumes."""
+    split = read_splits(root_volume).get(name)
+    if split is None:
+        return []
+
+    with open_directory(root_volume) as source, open_directory(volume) as target:
+        copier = _SplitCopier(source, target, split)
+        updated = copier.run()
+        if updated != split:
+            syncfs(target)
+            _write_split(root_volume, name, updated)
+    return copier.conflicts
+
+
+def _write_split(root_volume: Path, name: str, split: PathSplit) -> None:
+    with open_directory(root_volume) as root:
+        write_json(root, SPLITS_NAME, PathSplits({**read_splits(root_volume), name: split}))
+
+
+class _VolumeFiles:
+    """Reads a volume's record only if there are files to compare with it, which is rare."""
+
+    def __init__(self, root: int) -> None:
+        self.root = root
+        self.tree = ProjectTree(root)
+
+    @cached_property
+    def delivered(self) -> DeliveredFiles:
+        return read_record(self.root).files
+
+    @cached_property
+    def git_status(self) -> GitStatus:
+        return GitStatus(self.delivered.manifest)
+
+    def is_as_delivered(self, name: str) -> bool:
+        entry = self.delivered.written.get(name)
+        return entry is not None and self.tree.has_content(name, entry)
+
+
+class _SplitCopier:
+    """Identifies files by their names in the new volume."""
+
+    def __init__(self, source: int, target: int, split: PathSplit) -> None:
+        self._source = _VolumeFiles(source)
+        self._target = _VolumeFiles(target)
+        self._split = split
+        self._statuses = dict(self._walk_source())
+        self._copied = {decode_name(name): stamp for name, stamp in split.copied.items()}
+        self.conflicts: list[str] = []
+
+    def run(self) -> PathSplit:
+        files = {name: _stamp(status) for name, status in self._statuses.items() if _is_file(name, status)}
+        written = {name: files[name] for name in files if not self._source.is_as_delivered(self._source_name(name))}
+        self._copy_changes(written)
+
+        if self._split.needs_delivered_files:
+            for name in sorted(files.keys() - written.keys()):
+                if self._is_left_behind(name):
+                    self._copy_file(name)
+            self._copy_application_directories()
+        return PathSplit(self._split.path, copied={encode_name(name): stamp for name, stamp in self._copied.items()})
+
+    def _copy_changes(self, written: dict[str, FileStamp]) -> None:
+        changed = [name for name, stamp in written.items() if stamp != self._copied.get(name)]
+        deleted = [name for name in self._copied if name not in self._statuses]
+        self.conflicts = [name for name in (*changed, *deleted) if not self._can_replace(name, written.get(name))]
+
+        for name in changed:
+            if not self._belongs_to_conflict(name):
+                self._copy_file(name)
+                self._copied[name] = written[name]
+        for name in deleted:
+            if not self._belongs_to_conflict(name):
+                _remove_file(self._target.root, name)
+                del self._copied[name]
+
+    def _belongs_to_conflict(self, name: str) -> bool:
+        """Include files such as `app.db-wal`, because a journal would corrupt another version of its database."""
+        return name.startswith(tuple(self.conflicts))
+
+    def _can_replace(self, name: str, new: FileStamp | None) -> bool:
+        status = find_status(self._target.root, name)
+        if status is None:
+            was_deleted = name in self._copied
+            return new is None or (not was_deleted and self._can_create(name))
+        if stat.S_ISDIR(status.st_mode):
+            return False
+        return _stamp(status) in (self._copied.get(name), new) or self._target.is_as_delivered(name)
+
+    def _can_create(self, name: str) -> bool:
+        parents = filter(None, (find_status(self._target.root, parent) for parent in ancestors(name)))
+        return not find_status(self._target.root, name) and all(stat.S_ISDIR(each.st_mode) for each in parents)
+
+    def _is_left_behind(self, name: str) -> bool:
+        """Return whether the new volume lacks a delivered file, although no commit has deleted it."""
+        if is_placeholder(name) or not self._can_create(name):
+            return False
+        if not self._target.delivered.written:  # nothing is sent for the path
+            return True
+        is_newly_ignored = bool(self._target.git_status.rules.find_root(name))
+        return is_newly_ignored or self._source.git_status.is_untracked(self._source_name(name))
+
+    def _copy_application_directories(self) -> None:
+        for name, status in self._statuses.items():
+            is_missing = stat.S_ISDIR(status.st_mode) and name != CONTENT_NAME and self._can_create(name)
+            if is_missing and self._source_name(name) not in self._source.delivered.written:
+                self._copy_directory(name)
+
+    def _copy_directory(self, name: str) -> None:
+        if not name or find_status(self._target.root, name):
+            return
+        self._copy_directory(parent_name(name))
+        _clear_staged_entry(self._target.root)
+        os.mkdir(_STAGED_NAME, dir_fd=self._target.root)
+        self._install(name)
+
+    def _copy_file(self, name: str) -> None:
+        self._copy_directory(parent_name(name))
+        _clear_staged_entry(self._target.root)
+        with suppress(FileNotFoundError):  # a running task has deleted it
+            self._stage_file(name)
+            self._install(name)
+
+    def _stage_file(self, name: str) -> None:
+        if stat.S_ISLNK(self._statuses[name].st_mode):
+            with open_parent(self._source.root, self._source_name(name)) as (parent, base):
+                os.symlink(os.readlink(base, dir_fd=parent), _STAGED_NAME, dir_fd=self._target.root)
+            return
+        with (
+            open(open_regular_file_in_root(self._source.root, self._source_name(name)), "rb") as original,
+            open(create_file(self._target.root, _STAGED_NAME), "wb") as copy,
+        ):
+            shutil.copyfileobj(original, copy)
+            copy.truncate(self._statuses[name].st_size)  # it must match its stamp, even if the original has grown
+
+    def _install(self, name: str) -> None:
+        root = self._target.root
+        status = self._statuses[name]
+        os.chown(_STAGED_NAME, status.st_uid, status.st_gid, dir_fd=root, follow_symlinks=False)
+        if not stat.S_ISLNK(status.st_mode):
+            os.chmod(_STAGED_NAME, stat.S_IMODE(status.st_mode), dir_fd=root)
+        os.utime(_STAGED_NAME, ns=(status.st_atime_ns, status.st_mtime_ns), dir_fd=root, follow_symlinks=False)
+        with open_parent(root, name) as (parent, base):
+            os.rename(_STAGED_NAME, base, src_dir_fd=root, dst_dir_fd=parent)
+
+    def _walk_source(self) -> Iterator[tuple[str, os.stat_result]]:
+        pending = [CONTENT_NAME]
+        while pending:
+            name = pending.pop()
+            status = find_status(self._source.root, self._source_name(name))
+            if status is None:
+                continue
+            yield name, status
+            if stat.S_ISDIR(status.st_mode):
+                children = map(os.path.basename, self._source.tree.children(self._source_name(name)))
+                pending += (f"{name}/{child}" for child in children if child != "__pycache__")
+
+    def _source_name(self, name: str) -> str:
+        return f"{CONTENT_NAME}/{self._split.path}{name.removeprefix(CONTENT_NAME)}"
+
+
+def _is_file(name: str, status: os.stat_result) -> bool:
+    if name == CONTENT_NAME:  # an empty file is the new volume's mount point, and a link cannot be mounted
+        return stat.S_ISREG(status.st_mode) and status.st_size > 0
+    return stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
+
+
+def _stamp(status: os.stat_result) -> FileStamp:
+    return status.st_size, status.st_mtime_ns
+
+
+def _remove_file(root: int, name: str) -> None:
+    if find_status(root, name):
+        with open_parent(root, name) as (parent, base):
+            os.unlink(base, dir_fd=parent)
+
+
+def _clear_staged_entry(root: int) -> None:
+    with suppress(FileNotFoundError, NotADirectoryError):
+        os.rmdir(_STAGED_NAME, dir_fd=root)
+    _remove_file(root, _STAGED_NAME)
