@@ -7,17 +7,54 @@ to a slot, until the slot runs without it because its mount, the image's VOLUME 
 only a user deletes its data. A task that starts next to its predecessor (start-first) cannot share its volume, and gets a new one in
 the same *series*. A series is attached or detached as a whole. While attached, it keeps its first volume, its newest two, and those
 back to the last good task's. Detaching dissolves the series, so that none of its volumes is trimmed later.
+
+**`down -v` with files** sends a `VolumeScope`. It deletes the named volumes that the files' enabled services mount, unless a service
+that Compose would leave mounts them too. It also deletes, like `rm -v`, the anonymous volumes that are attached to the current slots
+of the enabled services. Orphans keep theirs even with --remove-orphans. Files that fail to load give an empty scope.
+
+**Without files**, as from older clients, the deployed stack's named volumes and all of its anonymous ones are deleted. In both cases,
+external volumes, project paths and volumes that a remaining service needs stay.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from common.compose.runtime_policy import runtime_policy
-from common.model import Task
+from common.specs.volume_names import matches_mount_source
+
+if TYPE_CHECKING:
+    from common.model import Task
 
 NEWEST_VOLUMES_KEPT = 2  # of each series
+
+
+class VolumeScope(NamedTuple):
+    """Describes the files and profiles of a removal. All names are full names."""
+
+    services: Sequence[str] = ()  # those that are enabled, and selected if the command names any
+    inactive_services: Sequence[str] = ()
+    volumes: Sequence[str] = ()  # those that these services mount, except external ones
+    removes_orphans: bool = False
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            "Services": [*self.services],
+            "InactiveServices": [*self.inactive_services],
+            "Volumes": [*self.volumes],
+            "RemovesOrphans": self.removes_orphans,
+        }
+
+
+class NamedVolume(NamedTuple):
+    """Holds the facts about a named volume of a stack that is being removed."""
+
+    name: str
+    services: Sequence[str] = ()  # the deployed services that mount it
+    is_external: bool = False
+    is_project_path: bool = False
+    is_needed: bool = False  # by a service or another stack that stays
 
 
 class SlotVolume(NamedTuple):
@@ -28,6 +65,32 @@ class SlotVolume(NamedTuple):
     series: str  # the name of the first volume, which may be this one
     predecessor: str = ""  # the volume that was still in use when this one was created
     has_crashed: bool = False  # a task that used it exited with an error
+
+
+def deletes_named_volume(volume: NamedVolume, scope: VolumeScope | None) -> bool:
+    if volume.is_external or volume.is_project_path or volume.is_needed:
+        return False
+    if scope is None:
+        return True
+    is_selected = any(matches_mount_source(source, volume.name) for source in scope.volumes)
+    return is_selected and all(_is_removed_by_compose(service, scope) for service in volume.services)
+
+
+def _is_removed_by_compose(service: str, scope: VolumeScope) -> bool:
+    return service in scope.services or (scope.removes_orphans and service not in scope.inactive_services)
+
+
+def deletes_attached_volumes(service: str, scope: VolumeScope | None) -> bool:
+    """Return whether a service that is removed with -v loses the anonymous volumes that are attached to it."""
+    return scope is None or service in scope.services
+
+
+def is_deleted_with_slots(volume: SlotVolume, slots: Collection[str]) -> bool:
+    return volume.slot in slots
+
+
+def describe_kept_named_volumes(names: Sequence[str]) -> str:
+    return f"keeping other volumes of the stack: to delete them, run `shoal volume rm --cluster {' '.join(names)}`"
 
 
 def keeps_anonymous_volumes(task: Task) -> bool:

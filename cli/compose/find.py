@@ -121,6 +121,17 @@ class ProjectLoader:
         loader._stored = stored
         return loader
 
+    def with_services(self, names: Sequence[str]) -> ProjectLoader:
+        """Return a loader that selects these services, and so enables their profiles."""
+        loader = copy(self)
+        loader._options = self._options._replace(services=names)
+        return loader
+
+    @property
+    def has_files(self) -> bool:
+        """Whether files define the project for a removal. As in Compose, -p without -f ignores the working directory."""
+        return bool(self._options.files) or not self._options.name
+
     @reporting_compose_errors()
     def find_name(self, exit_code: int = EXIT_INVALID_COMPOSE) -> str:
         """Return the project name, even if the files are otherwise invalid. `exit_code` applies if one is unreadable."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
@@ -17,8 +17,10 @@ from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.older_teardown import remove_step_by_step
 from cli.stack.plan import print_plan_notes
+from cli.stack.unscoped_teardown import delete_volumes_by_name, limit_unscoped_removal, list_planned_volumes
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.compose.service_names import display_service_name, is_pre_start_job
+from common.volume_retention import VolumeScope
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan, Step
@@ -37,7 +39,7 @@ def remove_stack(
     scope: Mapping[str, str] | None = None,
     timeout: int | None = None,
     prompt: bool = False,
-    list_declared_volumes: Callable[[], list[str]] | None = None,
+    volume_scope: VolumeScope | None = None,
     project_services: Sequence[str] | None = None,
 ) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist.
@@ -49,13 +51,11 @@ def remove_stack(
     body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
     if project_services is not None:
         body["ProjectServices"] = [*project_services]
-    if volumes and list_declared_volumes and (project_services is not None or not listed):
-        body["DeclaredVolumes"] = list_declared_volumes()
+    if volume_scope is not None and (project_services is not None or not listed):
+        body["DeclaredVolumes"] = volume_scope.volumes
     if scope:
         body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
-    if prompt:
-        _confirm_volume_deletion(client, name, body)
-    _remove_and_wait(client, name, body, listed)
+    _remove_within_scope(client, name, body, listed, volume_scope, prompt=prompt)
 
 
 def remove_services(
@@ -65,6 +65,7 @@ def remove_services(
     *,
     volumes: bool = False,
     anonymous_volumes: bool = False,
+    volume_scope: VolumeScope | None = None,
     dependents: Sequence[Service] = (),
     timeout: int | None = None,
     prompt: bool = False,
@@ -77,20 +78,53 @@ def remove_services(
         "AnonymousVolumes": anonymous_volumes,
         "Timeout": timeout,
     }
+    _remove_within_scope(client, stack, body, [*services, *dependents], volume_scope, prompt=prompt)
+
+
+def _remove_within_scope(
+    client: DaemonClient,
+    stack: str,
+    body: dict[str, Any],
+    listed: list[Service],
+    scope: VolumeScope | None,
+    *,
+    prompt: bool,
+) -> None:
+    if scope is not None:
+        body = {**body, "VolumeScope": scope.as_json()}
+    plan = _preview_removal(client, stack, body) if prompt or scope is not None else None
+
+    limited = None
+    if plan is not None and scope is not None and not plan.get("HasVolumeScope"):
+        limited = limit_unscoped_removal(plan, body, listed, scope)
+    if limited is None:
+        if prompt:
+            _confirm_volume_deletion(client, stack, list_planned_volumes(plan) if plan else None)
+        _remove_and_wait(client, stack, body, listed)
+        return
+
     if prompt:
-        _confirm_volume_deletion(client, stack, body)
-    _remove_and_wait(client, stack, body, [*services, *dependents])
+        _confirm_volume_deletion(client, stack, limited.deleted)
+    if listed:
+        _remove_and_wait(client, stack, {**body, "Volumes": False, "AnonymousVolumes": False}, listed)
+    _wait_for_removal(client, stack, delete_volumes_by_name(client, stack, limited), [])
 
 
-def _confirm_volume_deletion(client: DaemonClient, stack: str, body: dict[str, Any]) -> None:
-    """Name the volumes that the removal `body` would delete. Raises SilentExit if the user declines."""
+def _preview_removal(client: DaemonClient, stack: str, body: dict[str, Any]) -> Plan | None:
+    """Return the plan, or None if the managers are too old to preview a removal."""
     try:
         plan: Plan = client.post(stack_api_path(stack, "down/plan"), body)
-        names = [step["Name"] for step in plan["Steps"] if step["Kind"] == "volume"]
-        verb = "deletes"
     except ApiError as error:
         if not is_older_manager_error(error):
             raise
+        return None
+    return plan
+
+
+def _confirm_volume_deletion(client: DaemonClient, stack: str, names: list[str] | None) -> None:
+    """Name the volumes that the removal deletes, or guess them. Raises SilentExit if the user declines."""
+    verb = "deletes"
+    if names is None:
         names = _guess_stack_volumes(client, stack)
         verb = "can delete"
 
@@ -120,7 +154,14 @@ def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], lis
 
 
 def remove_with_dependents(
-    client: DaemonClient, stack: str, services: list[Service], *, volumes: bool, timeout: int | None, prompt: bool
+    client: DaemonClient,
+    stack: str,
+    services: list[Service],
+    *,
+    volumes: bool,
+    volume_scope: VolumeScope | None,
+    timeout: int | None,
+    prompt: bool,
 ) -> None:
     """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
@@ -132,6 +173,7 @@ def remove_with_dependents(
         services,
         volumes=volumes,
         anonymous_volumes=volumes,
+        volume_scope=volume_scope,
         dependents=dependents,
         timeout=timeout,
         prompt=prompt,

@@ -10,7 +10,6 @@ volume that a node creates.
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -26,7 +25,6 @@ LABEL_PREFIX = "shoal."
 COPIES_LABEL = f"{LABEL_PREFIX}copies"
 FAILOVER_AFTER_LABEL = MOUNT_LABELS.old_name(f"{LABEL_PREFIX}failover_after")
 REPROVISION_LABEL = MOUNT_LABELS.old_name(f"{LABEL_PREFIX}reprovision")
-SLOT_TEMPLATE = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")  # in a volume's name
 MAX_VOLUME_REPLICAS = 7  # more replicas cost time without benefit
 MIN_FAILOVER_AFTER = 15 * 10**9  # nanoseconds; nodes need this long to fence the writer
 NEVER = "never"  # the `failover_after` of a volume with manual failover

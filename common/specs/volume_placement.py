@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from common.model.service import ServiceMode
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Mount
 from common.specs.project_mounts import is_unpinned_project_file
-from common.specs.volume_labels import SLOT_TEMPLATE
+from common.specs.volume_names import SLOT_TEMPLATE
 
 
 def is_placeable_volume(mount: Mount) -> bool:

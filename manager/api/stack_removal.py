@@ -7,29 +7,40 @@ from functools import partial
 from typing import Any
 
 from aiohttp import web
+from msgspec.structs import asdict
 
 from common.api import http
 from common.auth import caller
+from common.compose.service_names import cluster_service_name
 from common.errors import InvalidArgument
+from common.ids import random_object_id
+from common.model import Service
 from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
+from common.volume_retention import VolumeScope
 from manager.api.base import Endpoints
 from manager.stacks.former_sources import record_stack_removal
+from manager.stacks.kept_volumes import (
+    describe_kept_anonymous_volumes,
+    describe_kept_service_volumes,
+    describe_kept_stack_volumes,
+)
 from manager.stacks.orphans import describe_kept_orphans, find_kept_orphans
+from manager.stacks.plan import DeployPlanStep
 from manager.stacks.project_directories import (
     describe_foreign_services,
     describe_removed_foreign_services,
     find_foreign_services,
 )
-from manager.stacks.service_removal import plan_service_removal, remove_anonymous_volumes
+from manager.stacks.service_removal import plan_service_removal
 from manager.stacks.teardown import (
     RemoveServices,
-    describe_kept_volumes,
     plan_stack_removal,
     remove_immediately,
     remove_in_order,
 )
 from manager.stacks.variable_scope import record_variable_scope
+from manager.stacks.volume_removal import request_anonymous_volume_removal
 from manager.store.base import Change, StoreView
 from manager.validation import confinement
 from manager.validation.version_skew import check_managers_support
@@ -37,6 +48,15 @@ from manager.validation.version_skew import check_managers_support
 PATH = "/shoal/v1/cluster/stacks/{name}"
 
 PlannedRemoval = tuple[Sequence[Change], dict[str, Any]]  # the changes and the response
+
+
+class VolumeScopeRequest(EngineSpec, frozen=True, kw_only=True):
+    """Holds the JSON form of a VolumeScope."""
+
+    services: list[str] = []
+    inactive_services: list[str] = []
+    volumes: list[str] = []
+    removes_orphans: bool = False
 
 
 class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
@@ -47,6 +67,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     - `directory`: keep the services that were deployed from another directory, except for the compose keys in `declared`.
     - `declared_volumes`: the full names of the compose file's own volumes, which count if their services are already removed.
     - `project_services`: the compose file's service keys. Other services stay if their runtime policy keeps orphans.
+    - `volume_scope`: limits the removal of volumes to what Compose deletes for the client's files.
     """
 
     services: list[str] | None = None
@@ -57,7 +78,12 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     declared: list[str] = []
     declared_volumes: list[str] = []
     project_services: list[str] | None = None
+    volume_scope: VolumeScopeRequest | None = None
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
+
+    @property
+    def scope(self) -> VolumeScope | None:
+        return VolumeScope(**asdict(self.volume_scope)) if self.volume_scope else None
 
 
 class StackRemovalApi(Endpoints):
@@ -116,7 +142,9 @@ class StackRemovalApi(Endpoints):
     def _plan(self, view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
         changes, response = _plan_removal(view, stack, body, remove)
         if body.services is None:
-            records = record_stack_removal(view, stack, self._context.vault, removes_volumes=body.volumes)
+            records = record_stack_removal(
+                view, stack, self._context.vault, removes_volumes=body.volumes, scope=body.scope
+            )
         else:
             records = record_variable_scope(view, stack, self._context.vault)
         return [*changes, *records], response
@@ -129,18 +157,35 @@ def _require_stack_access(request: web.Request) -> str:
 
 
 def _plan_removal(view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
-    if body.services is not None:
-        changes, steps = plan_service_removal(
-            view,
-            stack,
-            body.services,
-            volumes=body.volumes,
-            anonymous_volumes=body.anonymous_volumes,
-            dependents=body.dependents,
-            remove=remove,
-        )
-        return changes, {"Steps": steps}
+    if body.services is None:
+        changes, response = _plan_whole_stack(view, stack, body, remove)
+    else:
+        changes, response = _plan_services(view, stack, body, remove)
 
+    if body.scope is not None:
+        response["HasVolumeScope"] = True
+        response["Notes"] += describe_kept_anonymous_volumes(view, stack, body.services, body.scope)
+    return changes, response
+
+
+def _plan_services(view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
+    changes, steps = plan_service_removal(
+        view,
+        stack,
+        body.services or (),
+        volumes=body.volumes,
+        anonymous_volumes=body.anonymous_volumes,
+        dependents=body.dependents,
+        scope=body.scope,
+        remove=remove,
+    )
+    notes: list[str] = []
+    if body.volumes:
+        notes += describe_kept_service_volumes(view, stack, _step_names(steps, "service"), _step_names(steps, "volume"))
+    return changes, {"Steps": steps, "Notes": notes}
+
+
+def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
     foreign = find_foreign_services(view, stack, body.directory, body.declared) if body.directory else {}
     orphans = []
     if body.project_services is not None:
@@ -148,10 +193,18 @@ def _plan_removal(view: StoreView, stack: str, body: StackRemovalRequest, remove
     kept = [*foreign, *orphans]
 
     changes, steps = plan_stack_removal(
-        view, stack, volumes=body.volumes, keep=kept, declared_volumes=body.declared_volumes, remove=remove
+        view,
+        stack,
+        volumes=body.volumes,
+        keep=kept,
+        declared_volumes=body.declared_volumes,
+        scope=body.scope,
+        remove=remove,
     )
-    if orphans and body.volumes:
-        changes += remove_anonymous_volumes(view, stack, (step.name for step in steps if step.kind == "service"))
+    kept_names = {cluster_service_name(stack, key) for key in kept}
+    if orphans and body.volumes and body.scope is None:
+        removed = (service for service in view.find(Service, "stack", stack) if service.spec.name not in kept_names)
+        changes += request_anonymous_volume_removal(view, stack, removed, None, random_object_id)
 
     notes = [describe_foreign_services(stack, foreign)] if foreign else []
     if orphans:
@@ -159,5 +212,9 @@ def _plan_removal(view: StoreView, stack: str, body: StackRemovalRequest, remove
     if body.directory:
         notes += describe_removed_foreign_services(view, stack, body.directory, kept)
     if body.volumes:
-        notes += describe_kept_volumes(view, stack)
+        notes += describe_kept_stack_volumes(view, stack, _step_names(steps, "volume"), kept_names, body.scope)
     return changes, {"Steps": steps, "Notes": notes}
+
+
+def _step_names(steps: Sequence[DeployPlanStep], kind: str) -> set[str]:
+    return {step.name for step in steps if step.kind == kind}

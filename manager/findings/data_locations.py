@@ -8,7 +8,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task
 from common.protocol.checkup import WARNING
 from common.specs.bind_mounts import is_within
-from common.specs.volume_labels import SLOT_TEMPLATE
+from common.specs.volume_names import SLOT_TEMPLATE
 from manager.findings.finding import Finding, Kind
 from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements
 from manager.state.colocation import Link, find_group, find_socket_watchers, services_sharing_path

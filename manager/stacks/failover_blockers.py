@@ -16,7 +16,8 @@ from common.model import ContainerSpec, Node, Service, Task, TaskSpec
 from common.model.stack import Project
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import normalize_host_path, writable_host_paths
-from common.specs.volume_labels import SLOT_TEMPLATE, find_failover_labels
+from common.specs.volume_labels import find_failover_labels
+from common.specs.volume_names import SLOT_TEMPLATE
 from common.specs.volume_placement import is_global
 from manager.scheduling.scheduler.filters import ConstraintFilter, external_volumes
 from manager.scheduling.scheduler.usage import NodeLoad

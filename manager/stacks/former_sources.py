@@ -10,10 +10,12 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from common.compose.service_names import cluster_service_name
 from common.compose.variables import PROJECT_TEMPLATE
 from common.errors import Unavailable
 from common.model import Service, StackVariables
 from common.model.feature_gates import STACK_VARIABLES
+from common.volume_retention import VolumeScope, deletes_attached_volumes
 from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.variable_scope import find_scope_to_record, find_variables_record
@@ -48,9 +50,13 @@ def find_former_sources(view: StoreView, name: str, vault: Vault) -> SourcesByOb
     return former
 
 
-def record_stack_removal(view: StoreView, name: str, vault: Vault, *, removes_volumes: bool) -> list[Change]:
+def record_stack_removal(
+    view: StoreView, name: str, vault: Vault, *, removes_volumes: bool, scope: VolumeScope | None = None
+) -> list[Change]:
     """Return the changes after which the sources and the variables' scope no longer depend on the stack's revisions."""
-    sources = {} if removes_volumes else _find_sources_to_keep(view, name, vault)
+    sources = {} if removes_volumes and scope is None else _find_sources_to_keep(view, name, vault)
+    if removes_volumes:
+        sources = {owner: source for owner, source in sources.items() if _keeps_data(name, owner, scope)}
     record = find_variables_record(view, name)
     if record is None:
         if not sources or not _can_create_record(view, name):
@@ -62,6 +68,11 @@ def record_stack_removal(view: StoreView, name: str, vault: Vault, *, removes_vo
     if not (sources or record.variables or record.unapproved_user):
         return [DeleteObject(updated)]
     return [] if updated == record else [PutObject(updated)]
+
+
+def _keeps_data(stack: str, owner: str, scope: VolumeScope | None) -> bool:
+    section, _, key = owner.partition(".")
+    return section == "services" and not deletes_attached_volumes(cluster_service_name(stack, key), scope)
 
 
 def _can_create_record(view: StoreView, name: str) -> bool:

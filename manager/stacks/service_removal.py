@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection
 
-from common.compose.names import STACK_LABEL
-from common.compose.service_names import compose_service_key
 from common.errors import NotFound
 from common.ids import random_object_id
-from common.model import Service, Volume, VolumeSpec
-from common.specs.anonymous_volumes import service_anonymous_volume_pattern
+from common.model import Service
+from common.volume_retention import VolumeScope
 from manager.stacks.plan import DeployPlanStep
-from manager.stacks.teardown import RemoveServices, plan_stack_removal, remove_immediately
+from manager.stacks.teardown import RemoveServices, remove_immediately
+from manager.stacks.volume_removal import (
+    find_deployed_volumes,
+    request_anonymous_volume_removal,
+    request_volume_removal,
+    select_deleted_volumes,
+)
 from manager.state.volumes import mounted_volume_names
-from manager.store.base import Change, PutObject, StoreView
+from manager.store.base import Change, StoreView
 
 
 def plan_service_removal(
@@ -24,6 +28,7 @@ def plan_service_removal(
     volumes: bool = False,
     anonymous_volumes: bool = False,
     dependents: Collection[str] = (),
+    scope: VolumeScope | None = None,
     remove: RemoveServices = remove_immediately,
     ids: Callable[[], str] = random_object_id,
 ) -> tuple[list[Change], list[DeployPlanStep]]:
@@ -39,28 +44,14 @@ def plan_service_removal(
     changes = remove(view, [deployed[name] for name in removed])
     steps = [DeployPlanStep(kind="service", name=name, action="remove") for name in removed]
 
+    named = [deployed[name] for name in dict.fromkeys(names)]
     if anonymous_volumes:
-        changes += remove_anonymous_volumes(view, stack, names, ids)
+        changes += request_anonymous_volume_removal(view, stack, named, scope, ids)
 
     if volumes:
-        others = [
-            compose_service_key(name, other.spec.labels) for name, other in deployed.items() if name not in removed
-        ]
-        stack_changes, stack_steps = plan_stack_removal(view, stack, volumes=True, keep=others, ids=ids)
-        # If no other service remains, that plan includes the volumes of services that were removed earlier.
-        mounted = {volume for name in names for volume in mounted_volume_names(view, deployed[name])}
-        for change in stack_changes:
-            if isinstance(change.object, Volume) and change.object.spec.name in mounted:
-                changes.append(change)
-        steps += [step for step in stack_steps if step.kind == "volume" and step.name in mounted]
+        mounted = {volume for service in named for volume in mounted_volume_names(view, service)}
+        candidates = mounted & find_deployed_volumes(view, stack)
+        for volume in select_deleted_volumes(view, stack, candidates, deployed.keys() - removed, scope):
+            changes += request_volume_removal(view, volume, stack, ids)
+            steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
     return changes, steps
-
-
-def remove_anonymous_volumes(
-    view: StoreView, stack: str, names: Iterable[str], ids: Callable[[], str] = random_object_id
-) -> Iterator[Change]:
-    """Yield the requests to delete the anonymous volumes of the services with these full names."""
-    for name in dict.fromkeys(names):
-        pattern = service_anonymous_volume_pattern(name)
-        if not view.find(Volume, "name", pattern):
-            yield PutObject(Volume(id=ids(), spec=VolumeSpec(name=pattern, labels={STACK_LABEL: stack})))

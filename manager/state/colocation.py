@@ -28,7 +28,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Network, Service, Task, VolumePlacement
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
-from common.specs.volume_labels import SLOT_TEMPLATE
+from common.specs.volume_names import SLOT_TEMPLATE
 from manager.state.slot_pins import is_pinnable, mounted_local_paths, written_local_paths
 from manager.state.slot_volumes import slot_volume_names
 from manager.state.slots import desired_replicas, should_task_run

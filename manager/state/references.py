@@ -18,7 +18,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Node, Secret, Service, ServiceSpec, Stack, Task, TaskSpec
-from common.specs.volume_labels import SLOT_TEMPLATE
+from common.specs.volume_names import SLOT_TEMPLATE
 from manager.state.lookup import redact_if_hidden
 from manager.state.scoped_view import view_for_caller
 from manager.state.slots import should_task_run, stable_spec_version

@@ -8,10 +8,8 @@ manager/loops/volume_failover.py handles failover and moves.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
-from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -39,12 +37,12 @@ from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
 from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_labels import (
-    SLOT_TEMPLATE,
     find_failover_labels,
     has_failure_policy,
     mount_placement_labels,
     parse_placement_spec,
 )
+from common.specs.volume_names import SLOT_TEMPLATE, matches_mount_source, slot_name_pattern
 from common.specs.volume_placement import has_volume_affinity, is_global, is_placeable_volume, single_writer_mounts
 from manager.state.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
 from manager.state.lookup import node_name
@@ -118,7 +116,7 @@ def _matching_mounts(spec: TaskSpec, name: str) -> list[Mount]:
     """Return the mounts through which a task in some slot uses the volume."""
     mounts = spec.container_spec.mounts if spec.container_spec else ()
     candidates = (*find_entries(mounts, _source_key, name), *find_entries(mounts, _source_key, TEMPLATE_KEY))
-    return [mount for mount in candidates if _source_matches(mount.source, name)]
+    return [mount for mount in candidates if matches_mount_source(mount.source, name)]
 
 
 def _source_key(mount: Mount) -> str:
@@ -226,21 +224,13 @@ def slot_of_volume(view: StoreView, source: str, name: str) -> str:
     """Return the slot in which a mount source resolves to the volume, or "" if the source does not depend on the slot."""
     if owner := find_volume_owner(view, name):
         return str(owner.slot)
-    pattern = _slot_name_pattern(source)
+    pattern = slot_name_pattern(source)
     match = pattern.fullmatch(name) if pattern else None
     return match[1] if match else ""
 
 
 def is_primary_available(view: StoreView, placement: VolumePlacement) -> bool:
     return is_node_ready(view, placement.primary) and _primary_has_volume(view, placement)
-
-
-def _source_matches(source: str, name: str) -> bool:
-    """Return whether the mount source resolves to `name` in some slot."""
-    if "{{" not in source:
-        return source == name
-    pattern = _slot_name_pattern(source)
-    return pattern is not None and pattern.fullmatch(name) is not None
 
 
 def volumes_for_mount_source(view: StoreView, source: str) -> set[str]:
@@ -251,18 +241,8 @@ def volumes_for_mount_source(view: StoreView, source: str) -> set[str]:
     return {
         name
         for name in (*reported, *(placement.spec.name for placement in view.all(VolumePlacement)))
-        if _source_matches(source, name)
+        if matches_mount_source(source, name)
     }
-
-
-@lru_cache(maxsize=4096)
-def _slot_name_pattern(source: str) -> re.Pattern[str] | None:
-    """Compile a regex for a per-slot volume name. Return None if the source has no slot placeholder or uses other placeholders."""
-    first, *others = (re.escape(part) for part in SLOT_TEMPLATE.split(source))
-    if not others or "{{" in SLOT_TEMPLATE.sub("", source):
-        return None
-    tail = r"\1".join(others)
-    return re.compile(rf"{first}(\d+){tail}")
 
 
 def desired_placement_spec(view: StoreView, name: str) -> VolumePlacementSpec | None:

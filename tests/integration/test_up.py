@@ -357,8 +357,12 @@ def test_data_outside_named_volumes_persists_as_in_docker_compose(project: Compo
     assert call_api("/volumes")["Volumes"], "anonymous volumes remain, as with docker compose"
     project.shoal("up", "--wait")
     assert preserved_directories() == ()
-    project.shoal("down", "-v")
-    until(lambda: not call_api("/volumes")["Volumes"], "the volumes of the previous deployment are removed too")
+    [current] = services.daemon.docker("volume", "ls", "-q", "--filter", "dangling=false").split()
+    assert "keeping anonymous volumes" in project.shoal("down", "-v")
+    until(lambda: current not in services.daemon.docker("volume", "ls", "-q"), "the attached volume is removed")
+    assert call_api("/volumes")["Volumes"], "detached volumes remain, as with docker compose"
+    project.shoal("volume", "prune", "-f", "--filter", "label=com.docker.stack.namespace=shop")
+    assert not call_api("/volumes")["Volumes"]
 
 
 def test_changed_volume_driver_opts_are_rejected_without_stopping_tasks(project: ComposeProject) -> None:

@@ -23,7 +23,8 @@ from common.model.volume_placement import MOVE_BLOCKED
 from common.project_paths import root_volume_around
 from common.protocol import wire
 from common.specs.bind_mounts import can_hold_data
-from common.specs.volume_labels import SLOT_TEMPLATE, mount_placement_labels
+from common.specs.volume_labels import mount_placement_labels
+from common.specs.volume_names import SLOT_TEMPLATE
 from worker.agent.anonymous_volume_report import AnonymousVolumeReporter
 from worker.agent.anonymous_volumes import find_moved_volumes
 from worker.engine.container.container import TASK_LABEL, Container

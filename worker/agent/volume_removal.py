@@ -15,7 +15,9 @@ from common.errors import Conflict, NotFound
 from common.ids import options_fingerprint
 from common.model import NodeDescription, Volume
 from common.protocol.wire import Assignments
-from common.specs.anonymous_volumes import service_anonymous_volume_pattern
+from common.specs.anonymous_volumes import parse_requested_slots, service_anonymous_volume_pattern
+from common.volume_retention import is_deleted_with_slots
+from worker.agent.slot_volume_retention import read_slot_volume
 from worker.engine.container.container import SERVICE_NAME_LABEL
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 from worker.volumes.local import LocalVolumeStore
@@ -80,10 +82,15 @@ class VolumeRemover:
         return len(self.completed_ids) == len(removals)
 
     async def _try_fulfill(self, removal: Volume) -> bool:
-        names = [removal.spec.name]
+        return all([await self._try_remove(name, removal) for name in self._select_volumes(removal)])
+
+    def _select_volumes(self, removal: Volume) -> list[str]:
+        volumes = self._volumes.list()
+        if slots := parse_requested_slots(removal.spec):
+            return [volume.name for volume in volumes if is_deleted_with_slots(read_slot_volume(volume), slots)]
         if removal.spec.name.endswith("*"):
-            names = [volume.name for volume in self._volumes.list() if removal.spec.name in _anonymous_patterns(volume)]
-        return all([await self._try_remove(name, removal) for name in names])
+            return [volume.name for volume in volumes if removal.spec.name in _anonymous_patterns(volume)]
+        return [removal.spec.name]
 
     async def _try_remove(self, name: str, removal: Volume) -> bool:
         """Remove the volume; return False to retry. Keep it if it belongs to another stack or is newer than the request."""

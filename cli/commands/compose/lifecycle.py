@@ -32,6 +32,7 @@ from cli.stack.request import build_deployment
 from cli.stack.running_images import replace_rolled_back_images
 from cli.stack.teardown import remove_services
 from cli.stack.up_flags import PULL_POLICIES, deploy_project, override_pull_policy
+from cli.stack.volume_scope import read_volume_scope
 from common.compose.names import STACK_LABEL
 
 _services_argument = names_argument("SERVICE", required=False)
@@ -102,7 +103,9 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
         return
 
     confirm(force, f"This removes {', '.join(map(compose_service_name, services))} from stack {stack}.")
-    remove_services(session.client, stack, services, anonymous_volumes=volumes)
+    loader = ProjectLoader(project_options_from(session, {}))
+    volume_scope = read_volume_scope(session.client, loader, names) if volumes else None
+    remove_services(session.client, stack, services, anonymous_volumes=volumes, volume_scope=volume_scope)
 
 
 def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from cli.api.errors import ApiError, CliError
-from cli.compose.find import ComposeProjectOptions, ProjectFiles, ProjectLoader
+from cli.compose.find import ProjectFiles, ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -23,8 +22,8 @@ from cli.stack.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
 from cli.stack.target import can_ask_about_target, confirm_origin, confirm_remote_target
 from cli.stack.teardown import remove_stack, remove_with_dependents
-from cli.stack.variables import load_stack_project, with_stored_variables
-from common.compose.names import StackContext, is_external_resource
+from cli.stack.variables import with_stored_variables
+from cli.stack.volume_scope import read_volume_scope
 from common.composefile.pre_start import pre_start_job_names
 from common.errors import ShoalError
 
@@ -73,7 +72,7 @@ def down(
     name = loader.find_name(exit_code=1)
     if not options.name and not options.files:
         loader = _with_stored_files(session, loader)
-    files = loader.find_files() if options.files or not options.name else None
+    files = loader.find_files() if loader.has_files else None
     announce_target(session, name, files)
     scope = {} if remove_orphans else loader.directory_scope()
     if files:
@@ -85,13 +84,22 @@ def down(
 
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
-            remove_with_dependents(session.client, name, selected, volumes=volumes, timeout=timeout, prompt=prompt)
+            volume_scope = read_volume_scope(session.client, loader, names) if volumes else None
+            remove_with_dependents(
+                session.client,
+                name,
+                selected,
+                volumes=volumes,
+                volume_scope=volume_scope,
+                timeout=timeout,
+                prompt=prompt,
+            )
         else:
             echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
-    list_volumes = partial(_list_declared_volumes, session, options, name)
+    volume_scope = read_volume_scope(session.client, loader, remove_orphans=remove_orphans) if volumes else None
     try:
         remove_stack(
             session.client,
@@ -100,7 +108,7 @@ def down(
             scope=scope,
             timeout=timeout,
             prompt=prompt,
-            list_declared_volumes=list_volumes,
+            volume_scope=volume_scope,
             project_services=_list_project_services(session, loader, files, remove_orphans=remove_orphans),
         )
     except ApiError as error:
@@ -145,21 +153,6 @@ def _list_project_services(
         for key, service in loader.preview()["services"].items():
             keys |= {key, *pre_start_job_names(key, service)}
     return sorted(map(str, keys))
-
-
-def _list_declared_volumes(session: CliSession, options: ComposeProjectOptions, stack: str) -> list[str]:
-    """Return the full names of the file's own volumes, or none if the file is invalid or the stack was selected by name."""
-    if options.name and not options.files:
-        return []
-    try:
-        declared = load_stack_project(session.client, options).compose["volumes"]
-        entries = {key: entry or {} for key, entry in declared.items()}
-        context = StackContext(stack, {"volumes": entries})
-        names = {key: context.resolve_name("volumes", key, "") for key in entries}
-        external = {names[key] for key, entry in entries.items() if is_external_resource(entry, "")}
-    except (CliError, ShoalError):
-        return []
-    return sorted(set(names.values()) - external)
 
 
 def _name_leftover_volumes(session: CliSession, stack: str) -> None:

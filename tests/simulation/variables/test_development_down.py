@@ -35,7 +35,7 @@ def test_down_deletes_only_the_volumes_of_the_compose_file(laptop: Checkout, is_
     output = laptop.shoal("down -v")
     assert "not in the compose file: db" in output
     assert "shop_cache" in output
-    assert "shop_rows" not in output
+    assert "keeping volume shop_rows: service shop_db needs it" in output
     assert not laptop.cluster.world.view.find(Volume, "name", "shop_rows")
     assert service_names(laptop) == ["shop_db"]
 

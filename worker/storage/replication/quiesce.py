@@ -11,7 +11,8 @@ from common.errors import NotFound, Unavailable
 from common.model import Task, TaskState, VolumePlacementSpec
 from common.notation.renamed import MOUNT_LABELS
 from common.one_off import ONE_OFF_LABEL
-from common.specs.volume_labels import LABEL_PREFIX, SLOT_TEMPLATE
+from common.specs.volume_labels import LABEL_PREFIX
+from common.specs.volume_names import SLOT_TEMPLATE
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.containers import ContainerManager

@@ -1,0 +1,73 @@
+"""Tests that `down -v` and `rm -v` delete no volume that Compose keeps for the same files and profiles."""
+
+from typing import Any
+
+import pytest
+
+from common.model import Volume
+from manager.api import stack_removal, volumes
+from tests.simulation.variables.checkout import Checkout
+
+FILES = {
+    "compose.yaml": """
+services:
+  db: {image: db, volumes: ['rows:/rows', 'socket:/socket', 'dumps:/dumps']}
+  web: {image: app, volumes: ['socket:/socket'], depends_on: [db]}
+  tool: {image: app, volumes: ['reports:/reports', 'dumps:/dumps'], profiles: [tools]}
+volumes: {rows: {}, socket: {}, dumps: {}, reports: {}, unused: {}}
+""",
+    "test.yaml": "{name: shop, services: {web: {image: app, volumes: ['socket:/s']}}, volumes: {socket: {}}}",
+    "invalid.yaml": "{name: shop, services: {db: {image: '${MISSING:?}'}}}",
+}
+
+
+@pytest.fixture
+def requests(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """Deploy all profiles, and collect the names of the volumes and services whose data is deleted afterwards."""
+    laptop.write(FILES)
+    laptop.shoal("up -d --profile tools")
+    names: set[str] = set()
+    plan = stack_removal.StackRemovalApi._plan
+
+    def record(*arguments: Any) -> Any:
+        changes, response = plan(*arguments)
+        removals = (change.object for change in changes if isinstance(change.object, Volume))
+        names.update(removal.spec.name.removeprefix("shop_").partition(".")[0] for removal in removals)
+        return changes, response
+
+    monkeypatch.setattr(stack_removal.StackRemovalApi, "_plan", record)
+    return names
+
+
+@pytest.mark.parametrize(
+    ("command", "deleted", "message"),
+    [
+        ("down -v --remove-orphans", "rows socket db web", "volume rm --cluster shop_dumps shop_reports`"),
+        ("down -v --profile tools", "rows socket dumps reports db web tool", ""),
+        ("down -v -f test.yaml", "web", "shop_rows shop_socket`"),
+        ("compose -f test.yaml down -v --remove-orphans", "socket web", "shop_rows`"),
+        ("down -v -f invalid.yaml", "", "Keeping all volumes"),
+        ("down -v db", "rows db", "volume rm --cluster shop_socket`"),
+        ("down -v tool", "reports tool", "service shop_db needs it"),
+        ("compose rm -fsv", "db web", ""),
+        ("down -v -p shop", "rows socket dumps reports unused *", ""),
+    ],
+)
+def test_files_and_profiles_select_the_deleted_volumes(
+    laptop: Checkout, requests: set[str], command: str, deleted: str, message: str
+) -> None:
+    assert message in laptop.shoal(command)
+    assert requests == set(deleted.split())
+
+
+def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
+    laptop: Checkout, requests: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def remove_by_name(view: object, name: str) -> list[object]:
+        requests.add(name)
+        return []
+
+    monkeypatch.setattr(stack_removal.StackRemovalRequest, "scope", None)
+    monkeypatch.setattr(volumes, "_remove_volume", remove_by_name)
+    assert "volume rm --cluster shop_dumps shop_reports" in laptop.shoal("down -v")
+    assert requests == {"shop_rows", "shop_socket"}
