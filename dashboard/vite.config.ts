@@ -5,6 +5,7 @@ export default defineConfig({
   build: {
     target: "es2022",
     assetsInlineLimit: 0, // the server's Content-Security-Policy forbids data: URLs
+    license: { fileName: "THIRD_PARTY_NOTICES.md" }, // the bundled libraries require their notices in every copy
     modulePreload: { polyfill: false },
     reportCompressedSize: false,
   },

@@ -1,9 +1,8 @@
-"""Hatch hooks that give a build its version, executables, pinned dependencies and dashboard."""
+"""Hatch hooks that give a build its version, pinned dependencies and dashboard."""
 
 from __future__ import annotations
 
 import runpy
-import sys
 import tempfile
 from pathlib import Path
 from typing import Any
@@ -17,17 +16,10 @@ _dashboard = runpy.run_path(str(_ROOT / "packaging/dashboard_build.py"))
 
 
 class MetadataHook(MetadataHookInterface):
-    """Declares the version and the executables.
-
-    `shoal` is normally the script packaging/bin/shoal, which starts faster than an entry point. Windows cannot run scripts, so a
-    build there declares the entry point too, for which the installer creates shoal.exe.
-    """
+    """Declares the version."""
 
     def update(self, metadata: dict[str, Any]) -> None:
         metadata["version"] = _metadata["find_build_version"](_ROOT)
-        metadata["scripts"] = {"shoald": "shoal.__main__:daemon"}
-        if sys.platform == "win32":
-            metadata["scripts"]["shoal"] = "shoal.__main__:main"
 
 
 class BuildHook(BuildHookInterface):

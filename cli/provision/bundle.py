@@ -21,7 +21,7 @@ from cli.provision import build_metadata
 NO_DASHBOARD_SUFFIX = "-nodashboard"
 _SOURCE_ROOT = Path(__file__).parents[2]  # a checkout, or the installed package `shoal`
 _NESTED_DIRS = ("cli", "common", "manager", "worker", "dashboard/dist")  # as in pyproject.toml
-_CLIENT_SCRIPT = b"#!python\nfrom shoal.__main__ import main\n\nmain()\n"  # see packaging/bin/shoal
+_CLIENT_SCRIPT = b"#!python\nfrom shoal.__main__ import main\n\nmain()\n"
 
 
 class ReleaseBundle(NamedTuple):

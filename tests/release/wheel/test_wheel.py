@@ -4,7 +4,9 @@ The packages are laid out differently in the wheel than in the checkout, which m
 tests therefore run again here, against a node and a command line from the wheel.
 """
 
+import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -76,6 +78,27 @@ def test_dependencies_have_the_tested_versions(venv: Path) -> None:
     distributions = metadata.distributions(path=[str(path) for path in venv.glob("lib/python*/site-packages")])
     installed = {f"{canonicalize_name(d.name)}=={d.version}" for d in distributions if d.name != "shoal"}
     assert installed == set(read_pinned_requirements(REPO / "shoal"))
+
+
+def find_installed_wheel(venv: Path) -> metadata.Distribution:
+    [directory] = venv.glob("lib/python*/site-packages/shoal-*.dist-info")
+    return metadata.Distribution.at(directory)
+
+
+def test_commands_are_entry_points(venv: Path) -> None:
+    """On Windows, installers create an executable only for an entry point."""
+    assert find_installed_wheel(venv).entry_points.select(group="console_scripts").names == {"shoal", "shoald"}
+
+
+def test_bundled_javascript_has_its_notices_and_declared_licenses(venv: Path) -> None:
+    wheel = find_installed_wheel(venv)
+    notices = wheel.locate_file("shoal/dashboard/dist/THIRD_PARTY_NOTICES.md").read_text()
+    licenses = dict(re.findall(r"^## (\S+) - \S+ \((.+)\)$", notices, re.MULTILINE))
+    dependencies = json.loads((REPO / "dashboard/package.json").read_text())["dependencies"]
+
+    assert set(dependencies) <= set(licenses)
+    assert notices.count("Permission is hereby granted") >= len(dependencies)
+    assert set(licenses.values()) <= set(wheel.metadata["License-Expression"].split(" AND "))
 
 
 def test_modules_are_imported_from_the_wheel(venv: Path) -> None:
