@@ -17,6 +17,7 @@ SCRIPTS = [
     "sleep 999 | cat | sleep 999; echo continued",
     "sh -c 'sh -c \"sleep 999; echo continued\"; echo continued'; echo continued",
     "while true; do sleep 999; echo continued; done",
+    "sleep 999 & while true; do sh -c 'exit 2'; done",
     "result=$(sleep 999 | cat); echo continued",
     "sleep 999 & sleep 999 & wait; echo continued",
 ]

@@ -10,6 +10,7 @@ inherits them.
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Iterator
@@ -98,7 +99,8 @@ class _TreeTerminator:
 
     def _list_children(self, parent: int) -> list[int]:
         """Return the children, except for those that ignore the signal, as they do under `nohup`."""
-        children = (pid for pid in self._cgroup.pids() if (stat := _read_stat(pid)) and stat.parent == parent)
+        candidates = sorted({*self._cgroup.pids(), *_list_session(parent)})  # a cgroup does not list its zombies
+        children = (pid for pid in candidates if (stat := _read_stat(pid)) and stat.parent == parent)
         return [pid for pid in children if not self._ignores_signal(pid)]
 
     def _ignores_signal(self, pid: int) -> bool:
@@ -112,6 +114,20 @@ class _TreeTerminator:
                 time.sleep(_FROZEN_POLL_INTERVAL)
             yield
             time.sleep(_POLL_INTERVAL)
+
+
+def _list_session(member: int) -> list[int]:
+    """Return the processes in the same session. This is much cheaper than reading the parent of every process."""
+    session = _read_session(member)
+    pids = (int(name) for name in os.listdir("/proc") if name.isdigit())
+    return [pid for pid in pids if _read_session(pid) == session]
+
+
+def _read_session(pid: int) -> int | None:
+    try:
+        return os.getsid(pid)
+    except OSError:
+        return None
 
 
 def _read_stat(pid: int) -> _ProcessStat | None:
