@@ -173,6 +173,11 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
         return self.state / "manager.sock"
 
     @property
+    def store_error_file(self) -> Path:
+        """Return the path of the file in which the manager process records why it cannot open its store."""
+        return self.state / "store-error"
+
+    @property
     def registry_listeners(self) -> list[str]:
         """Return the entries of `registry` to listen on. A development node leaves the default port to applications."""
         return [address for address in self.registry if not (self.dev and address == _DEFAULT_REGISTRY_ADDRESS)]

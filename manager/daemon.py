@@ -6,16 +6,17 @@ The launcher turns signals into cancellation.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from itertools import chain
+from pathlib import Path
 
 import structlog
 from aiohttp import web
 
 from common.disk_settings import parse_image_retention
-from common.errors import Conflict
+from common.errors import Conflict, NoSpace, Unavailable
 from common.identity import NodeIdentity
 from common.identity.manager_start import ManagerStartParams
 from common.identity.tls import NodeTlsContexts
@@ -78,6 +79,18 @@ async def run_manager(settings: DaemonSettings, start: ManagerStartParams, updat
         updater.cancel()
 
 
+@contextmanager
+def _record_store_error(file: Path) -> Iterator[None]:
+    """Leave the reason for the daemon if the store does not open, because this process then exits without serving its API."""
+    try:
+        yield
+    except (NoSpace, Unavailable) as error:
+        with suppress(OSError):
+            file.write_text(error.message)
+        raise
+    file.unlink(missing_ok=True)
+
+
 async def _serve(
     effective: DaemonSettings,
     settings: DaemonSettings,
@@ -89,7 +102,8 @@ async def _serve(
     identity = start.identity
     backend, histograms = open_store_log(effective, start, tls), LatencyHistograms()
     async with AsyncExitStack() as stack:
-        store = await stack.enter_async_context(open_store(backend.log, observe=histograms.commits.observe))
+        with _record_store_error(settings.store_error_file):
+            store = await stack.enter_async_context(open_store(backend.log, observe=histograms.commits.observe))
         if tls is None:
             _check_store_ownership(store, identity.node_id)
         vault = keys.with_key_selector(lambda: next((cluster.key for cluster in store.view().all(Cluster)), ""))

@@ -89,7 +89,7 @@ class UserAuthenticator:
         except TimeoutError:
             raise Unavailable(
                 "cannot authenticate users: this node's manager is unavailable or has lost contact with the other "
-                "managers. Try again, or connect to another manager"
+                "managers (no quorum) or with etcd. Try again, connect to another manager, or run `shoal status` on this node"
             ) from None
         user, credential = self._credentials.get(digest) or (None, None)
         if user is None or credential is None or credential.expires_at <= time.time():

@@ -19,6 +19,7 @@ from worker.membership.membership import NodeMembership
 T = TypeVar("T")
 SWARM_INFO_PATH = "/shoal/v1/swarm-info"
 _MANAGER_START_TIMEOUT = 30.0  # seconds to wait for the manager to listen; a busy host can be slow
+_STORE_RECOVERY_TIMEOUT = 12.0  # seconds to wait instead if its store is failing; longer than the restart backoff
 _RETRY_DELAY = 0.05
 
 
@@ -38,6 +39,7 @@ class LocalManagerClient:
 
     def __init__(self, settings: DaemonSettings, membership: NodeMembership) -> None:
         self._local_address = f"unix://{settings.manager_socket}"
+        self._store_error_file = settings.store_error_file
         self._membership = membership
         self._client = ManagerClient(membership.client_context)
         self._is_unresponsive = False  # after a failed wait, `get` stops retrying until the manager responds again
@@ -128,19 +130,31 @@ class LocalManagerClient:
         """
         clock = asyncio.get_running_loop().time
         deadline = clock() + _MANAGER_START_TIMEOUT
+        store_deadline = clock() + _STORE_RECOVERY_TIMEOUT
         while True:
             try:
                 return await attempt()
             except aiohttp.ClientConnectorError as error:
                 if reason := self._membership.no_manager_reason():
                     raise Unavailable(reason, code=self._membership.no_manager_code) from None
-                if not retry or self._membership.error or clock() > deadline:
+                is_last_attempt = not retry or self._membership.error or clock() > deadline
+                if is_last_attempt or clock() > store_deadline:
+                    self._raise_store_error()
+                if is_last_attempt:
                     raise _unavailable_error(error) from None
             except (aiohttp.ClientError, OSError) as error:
                 dropped = isinstance(error, aiohttp.ServerDisconnectedError | OSError)
                 if not (retry and dropped and is_repeatable()) or clock() > deadline:
                     raise _unavailable_error(error) from None
             await asyncio.sleep(_RETRY_DELAY)
+
+    def _raise_store_error(self) -> None:
+        """Raise Unavailable if the manager failed to open its store on its last attempt."""
+        try:
+            reason = self._store_error_file.read_text()
+        except OSError:
+            return
+        raise Unavailable(f"this node's manager is not responding: store unavailable: {reason}") from None
 
     async def stream_lines(self, path: str) -> AsyncIterator[bytes]:
         async with self.request("GET", path) as response:

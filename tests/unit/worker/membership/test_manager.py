@@ -4,11 +4,13 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from common.errors import Unavailable
 from common.settings import DaemonSettings
+from manager.daemon import _record_store_error
 from worker.membership.manager_api import LocalManagerClient
 
 
@@ -43,3 +45,18 @@ async def test_get_is_retried_after_a_dropped_connection_but_post_is_not(tmp_pat
         assert methods == ["POST"]
     server.close()
     await server.wait_closed()
+
+
+async def test_error_names_the_store_until_it_has_opened(tmp_path: Path) -> None:
+    settings = DaemonSettings(state=tmp_path)
+    with pytest.raises(Unavailable), _record_store_error(settings.store_error_file):
+        raise Unavailable("etcd is down")
+
+    async with LocalManagerClient(settings, Mock(no_manager_reason=str, error="")) as manager:
+        with pytest.raises(Unavailable, match="store unavailable: etcd is down"):
+            await manager.call("GET", "/", wait=False)
+
+        with _record_store_error(settings.store_error_file):
+            pass
+        with pytest.raises(Unavailable, match="it restarts automatically"):
+            await manager.call("GET", "/", wait=False)
