@@ -93,7 +93,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
     - `backup_repositories`: the repositories that it hosts, by target name.
     - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
-    - `current_anonymous_volumes`: those that their slot's next task would mount, by name.
+    - `current_anonymous_volumes`: those that their slot's next task would mount, by name. Global services have slot 0.
     - `host_paths`: the state of the paths that services mount read-only (common/model/slot_pin.py), if it could check them.
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
     - `standby_errors`: why it lacks such images, by service ID.

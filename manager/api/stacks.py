@@ -35,7 +35,7 @@ from common.responses.stacks import (
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
-from manager.dispatcher.liveness import current_heartbeat_timing
+from manager.dispatcher.liveness import current_heartbeat_timing, session_heartbeat_timing
 from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
@@ -87,7 +87,13 @@ from manager.validation import confinement
 from manager.validation.references import check_image_restorable
 
 PATH = "/shoal/v1/cluster/stacks"
+REPORT_COMMIT_TIME = 0.3  # seconds from a heartbeat until its node description is stored
+MAX_REPORT_WAIT = 3.0  # seconds
 MAX_VOLUME_RETRIES = 4  # one per node heartbeat
+
+
+class _StaleVolumeReports(Exception):
+    """Aborts a deploy's transaction, because its notes depend on data that the nodes may not have reported yet."""
 
 
 class StacksApi(Endpoints):
@@ -192,7 +198,7 @@ class StacksApi(Endpoints):
             planned = with_following_note(view, planned, "deploy", "push the same files")
             if deployment.origin is None:
                 recording = record_shared_scope(view, name, self._context.vault)
-                planned = PlannedDeploy(planned.plan, [*planned.changes, *recording])
+                planned = planned._replace(changes=[*planned.changes, *recording])
             return without_starting_services(view, planned) if deployment.no_start else planned
 
         if body.build_attempt and body.source:
@@ -294,16 +300,18 @@ class StacksApi(Endpoints):
         if imported:
             owners = without_imported_ports(owners, imported, self._context.node_id)
 
-        def build_changes(view: StoreView) -> tuple[Sequence[Change], DeployPlan]:
+        def build_changes(view: StoreView, has_fresh_reports: bool) -> tuple[Sequence[Change], DeployPlan]:
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
             confinement.authorize_changes(view, planned.changes, caller.current_caller())
+            if planned.detaches_empty_volumes and not has_fresh_reports:
+                raise _StaleVolumeReports
             planned = with_side_effects(view, planned)
             if dry_run:
                 return (), add_capacity_errors_to_plan(view, planned)
             return planned.changes, without_reported_notes(view, planned.plan)
 
         try:
-            return http.json_response(await self._commit_when_volumes_match(build_changes))
+            return http.json_response(await self._commit_with_fresh_reports(build_changes))
         except DeployRejected as rejection:
             errors: list[ComposeErrorJson] = [
                 {"Where": error.where, "Message": error.message} for error in rejection.errors
@@ -313,6 +321,17 @@ class StacksApi(Endpoints):
         except UnconfirmedTags as question:
             unconfirmed: DeployErrorJson = {"message": question.message, "MovedTags": question.descriptions}
             return http.json_response(unconfirmed, question.status)
+
+    async def _commit_with_fresh_reports(
+        self, build: Callable[[StoreView, bool], tuple[Sequence[Change], DeployPlan]]
+    ) -> DeployPlan:
+        """Commit a deploy. If it detaches a volume that seems empty, first wait for the heartbeats that report new data."""
+        try:
+            return await self._commit_when_volumes_match(lambda view: build(view, False))
+        except _StaleVolumeReports:
+            interval = session_heartbeat_timing(self._context.store, 0).interval
+            await asyncio.sleep(min(interval + REPORT_COMMIT_TIME, MAX_REPORT_WAIT))
+        return await self._commit_when_volumes_match(lambda view: build(view, True))
 
     async def _commit_when_volumes_match(
         self, build: Callable[[StoreView], tuple[Sequence[Change], DeployPlan]]

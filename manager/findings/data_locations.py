@@ -92,7 +92,7 @@ def _blocked_failover_findings(view: StoreView, service: Service) -> Iterator[Fi
                     f"volume {placement.spec.name} does not fail over automatically, because service {service.spec.name} "
                     f"also has data in {data} on node {pin.node_name}"
                 )
-                hint = "mount a named volume there instead, with `copies` or with `empty: allowed`"
+                hint = "copy the data to a named volume, and mount that instead, with `copies` or with `empty: allowed`"
                 yield Finding(Kind.DATA_LOCATION, WARNING, service.spec.name, text, hint)
                 return
 

@@ -116,7 +116,7 @@ def plan_apply_variables(
     note = f"variables {summarize_names(names)}"
     planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
     planned = without_starting_services(view, planned, _is_stopped)
-    return PlannedDeploy(planned.plan, [*record_variables(planned.changes, names), *storing])
+    return planned._replace(changes=[*record_variables(planned.changes, names), *storing])
 
 
 def _check_named_env_files(stack: Stack, running: Deployment, stored: Mapping[str, str]) -> None:

@@ -237,4 +237,4 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
     others = [change for change in planned.changes if not isinstance(change.object, Stack)]
     deployed = replace(build, status=DEPLOYED, source=source, error="", revision=planned.plan.revision)
     revised = with_build(replace(revised, commit=source.commit), deployed)
-    return PlannedDeploy(planned.plan, [*others, PutObject(revised)])
+    return planned._replace(changes=[*others, PutObject(revised)])

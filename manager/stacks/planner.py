@@ -19,6 +19,7 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
+from manager.stacks.detached_volumes import describe_detached_data, find_detachments
 from manager.stacks.failover_blockers import find_blocked_services
 from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
@@ -65,6 +66,7 @@ from manager.validation.traefik import collect_planned_middlewares
 class PlannedDeploy(NamedTuple):
     plan: DeployPlan
     changes: list[Change]
+    detaches_empty_volumes: bool = False  # as last reported by their nodes
 
 
 def plan_deploy(
@@ -142,6 +144,9 @@ def plan_deploy(
     notes += maintenance_notes
     notes += update_config_warnings(prepared)
     notes += inferred_order_warnings(view, prepared)
+    image_volumes = deployment.image_volumes
+    detachments = [*find_detachments(view, planner.planned_view, name, image_volumes, is_rollback=bool(restored))]
+    notes += describe_detached_data(detachments)
     if revised != stack:
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)
@@ -149,7 +154,8 @@ def plan_deploy(
     changed = any(step.action != "keep" or step.restarts for step in planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
-    return PlannedDeploy(plan, planner.changes)
+    detaches_empty_volumes = any(not each.volume.report.has_data for each in detachments)
+    return PlannedDeploy(plan, planner.changes, detaches_empty_volumes)
 
 
 def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment, vault: Vault, note: str) -> Stack:

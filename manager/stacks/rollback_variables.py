@@ -93,7 +93,8 @@ class RollbackVariables:
 
     def complete(self, rollback: PlannedDeploy) -> PlannedDeploy:
         """Add the notes and, for an undo, the changes to the stored values, without which the next deploy would revert it."""
-        plan, changes = rollback
+        plan = rollback.plan
+        changes = rollback.changes
         notes = [*plan.notes]
         stored = self._restore_stored_values() if self._is_undo else self._stored
         if names := sorted(find_differences(self._stored, stored)):
@@ -110,7 +111,8 @@ class RollbackVariables:
         if secrets := self._find_kept_secrets():
             notes.append(f"Secrets that are not in Git keep their current data: {', '.join(secrets)}")
         restored = self._find_restored_values(plan, stored) - {*map(plain_key, names)}
-        return PlannedDeploy(with_restored_values(replace(plan, notes=notes), sorted(restored)), changes)
+        plan = with_restored_values(replace(plan, notes=notes), sorted(restored))
+        return rollback._replace(plan=plan, changes=changes)
 
     def _find_kept_secrets(self) -> list[str]:
         untracked = (where for where, template in self.deployment.templates.items() if template.untracked)

@@ -24,7 +24,8 @@ def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> 
     if movable := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
         yield (
             f"{_format_service_names(movable)}: anonymous volumes stay on their node, so a task that has data "
-            "in one runs only there. Use a named volume, which Shoal can move, replicate and back up"
+            "in one runs only there. Use a named volume, which Shoal can move, replicate and back up. "
+            "It starts empty, so copy existing data into it first"
         )
 
 
@@ -36,7 +37,10 @@ def _bind_mount_warnings(
         path = next(iter(written_local_paths(view, spec.task_template)), "")
         if not path or not is_pinnable(spec):
             continue
-        advice = "Use a named volume, which Shoal can move, replicate and back up, or mount the path read-only"
+        advice = (
+            "Use a named volume, which Shoal can move, replicate and back up, and copy existing data into it first, "
+            "or mount the path read-only"
+        )
         if _pin_reason(spec):
             yield f"service {key}: the writable bind mount {path} ties its data to one node. {advice}"
         elif _can_move(spec, nodes):

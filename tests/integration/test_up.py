@@ -451,3 +451,18 @@ def test_service_moves_to_new_network_that_reuses_subnet(project: ComposeProject
         project.write("compose.yaml", f"services: {{web: {service}}}\nnetworks: {{{name}: {{}}}}")
         project.shoal("up", "--wait", "--wait-timeout", "60")
     project.shoal("down")
+
+
+def test_rollback_returns_the_anonymous_volume_that_a_rename_detached(project: ComposeProject) -> None:
+    file = "services: {%s: {image: busybox, command: sleep 999, stop_signal: SIGKILL, volumes: [/data], deploy: {mode: global}}}"
+    project.write("compose.yaml", file % "db")
+    project.shoal("up", "--wait")
+    [task] = project.services.running("shop_db")
+    project.services.exec(task, "touch", "/data/row")
+
+    project.write("compose.yaml", file % "postgres")
+    assert "service db: this deploy detaches the data in /data" in project.shoal("up", "-d")
+    assert "detaches" not in project.shoal("rollback", "--to", "1")
+    [task] = project.services.running("shop_db")
+    assert project.services.exec(task, "ls", "/data").strip() == "row"
+    project.shoal("down", "-v")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.model import NodeDescription
 from common.model.slot_pin import AnonymousVolume
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL, last_run_key
+from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL, last_run_key, recency_key
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 from worker.volumes.base import VolumeInfo
@@ -35,7 +35,7 @@ class AnonymousVolumeReporter:
             return False
         before = self._by_name
         self._listing = listing
-        newest_first = sorted(listing, key=lambda info: info.created_at, reverse=True)
+        newest_first = sorted(listing, key=recency_key, reverse=True)
         self._by_name = {info.name: volume for info in newest_first if (volume := _parse_labels(info))}
         self._with_files.intersection_update(self._by_name)
         return self._by_name != before
@@ -60,7 +60,8 @@ class AnonymousVolumeReporter:
             if size > MAX_REPORT_SIZE:
                 break
             current[names[volume]] = volume
-        return replace(node, anonymous_volumes=reported, current_anonymous_volumes=current)
+        pinning = [volume for volume in reported if volume.slot]  # a global service's task never changes its node
+        return replace(node, anonymous_volumes=pinning, current_anonymous_volumes=current)
 
     def _has_data(self, name: str) -> bool:
         """Return whether the volume has a file. Directories are not data: a mount below the volume's path creates some."""
@@ -100,10 +101,12 @@ def _encoded_size(volume: AnonymousVolume) -> int:
 
 
 def _parse_labels(info: VolumeInfo) -> AnonymousVolume | None:
-    """Return None unless a slot of a replicated service owns the volume. Users can put any labels on their own volumes."""
+    """Return None unless a slot owns the volume. Users can put any labels on their own volumes."""
     labels = info.labels or {}
     service_id, _, slot = labels.get(SLOT_LABEL, "").partition(".")
     version = labels.get(VERSION_LABEL, "")
+    if slot and not slot.isdecimal():
+        slot = "0"  # the label of a global service has the node's ID
     if MOUNT_PATH_LABEL not in labels or not _is_counter(slot) or not _is_counter(version):
         return None
     name = labels.get(SERVICE_NAME_LABEL, "")

@@ -2,7 +2,7 @@
 
 Anonymous volumes outlive their containers and are labeled with their slot. If the spec is unchanged, the successor also inherits the
 container's writable layer. Two tasks never share this data: a task that starts while its predecessor is still running inherits
-nothing. A task that is only prepared in the meantime inherits the volumes.
+only detached volumes. A task that is only prepared in the meantime inherits all volumes.
 """
 
 from __future__ import annotations
@@ -57,12 +57,13 @@ class SlotAnonymousVolumes:
             labels[STACK_LABEL] = annotations[STACK_LABEL]
         hostname = task.inherited_hostname or derive_slot_hostname(task)
         previous = self._slot_containers(slot)
-        has_live_predecessor = any(_keeps_running(container, assignments) for container in previous)
-        if has_live_predecessor and task.desired_state is not TaskState.READY:
-            return InheritedStorage(labels, hostname=hostname)
+        live = [container for container in previous if _keeps_running(container, assignments)]
         names = self._inheritable_volumes(task, previous)
         names |= find_moved_volumes(task, assignments.homes.values())
-        root = "" if has_live_predecessor else _find_same_spec_container(previous, task, assignments)
+        if task.desired_state is not TaskState.READY:
+            in_use = {point.destination for each in live for point in each.record.mounts if SLOT_LABEL in point.labels}
+            names = {path: name for path, name in names.items() if path not in in_use}
+        root = "" if live else _find_same_spec_container(previous, task, assignments)
         if root:  # that container may have a hostname that was never reported
             return InheritedStorage(labels, names, root, task.inherited_hostname)
         return InheritedStorage(labels, names, hostname=hostname)

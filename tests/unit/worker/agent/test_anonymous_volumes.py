@@ -11,7 +11,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
 from common.errors import NotFound
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, Version
 from common.protocol.wire import Assignments
-from worker.agent.anonymous_volumes import SlotAnonymousVolumes
+from worker.agent.anonymous_volumes import SUPERSEDED_LABEL, SlotAnonymousVolumes
 from worker.agent.translate import task_labels
 from worker.engine.container.record import ContainerState
 from worker.engine.spec.mounts import InheritedStorage, anonymous_volume, inherit_volume
@@ -52,11 +52,14 @@ class FakeNode:
         self.tasks: dict[str, Task] = {}
         self.slot_volumes: Any = SlotAnonymousVolumes(self.containers, self.volumes)  # type: ignore[arg-type]
         self.now = START
+        self.service_id = "s"
+        self.former_services: tuple[tuple[str, int], ...] = ()
 
     def assign_task(self, id: str, level: int = 1, **labels: str) -> InheritedStorage | None:
         self.tasks[id] = Task(
             id=id,
-            service_id="s",
+            service_id=self.service_id,
+            former_services=self.former_services,
             slot=1,
             name=f"shop_db.1.{id}",
             spec=TaskSpec(container_spec=ContainerSpec(image="x", env=[f"LEVEL={level}"])),
@@ -169,3 +172,33 @@ def test_tasks_of_plain_swarm_services_inherit_nothing(node: FakeNode) -> None:
 def test_scheduled_job_run_inherits_nothing(node: FakeNode) -> None:
     task = Task(id="t1", service_id="backup", slot=1, service_annotations={COMPOSE_MODE_LABEL: ""}, fresh=True)
     assert node.slot_volumes.find_inherited_storage(task, Assignments()) is None
+
+
+@pytest.mark.parametrize(("former", "inherits"), [(("s", 0), True), (("s", 6), False), (("other", 0), False)])
+def test_restored_service_inherits_until_it_is_renewed(node: FakeNode, former: tuple[str, int], inherits: bool) -> None:
+    volume, _ = node.run("a", level=5)
+    node.stop("a")
+    node.service_id = "restored"
+    node.former_services = (former,)
+    assert (node.run("b")[0] == volume) == inherits
+
+    node.stop("b")
+    assert node.run("c", level=2, **{VOLUMES_RENEWED_LABEL: "2"})[0] != volume
+
+
+def test_start_first_task_inherits_a_detached_volume(node: FakeNode) -> None:
+    volume, _ = node.run("a")
+    node.stop("a")
+    node.run("b", level=2)
+    node.find("b").record.mounts = ()  # its image has no VOLUME
+    assert node.run("c")[0] == volume
+    assert node.run("d")[0] != volume
+
+
+async def test_volume_of_a_failed_start_first_task_is_not_the_latest(node: FakeNode) -> None:
+    volume, _ = node.run("a")
+    failed = node.volumes.get(node.run("b", level=2)[0])
+    node.volumes.by_name[failed.name] = replace(failed, labels={**(failed.labels or {}), SUPERSEDED_LABEL: ""})
+    await node.remove("a")
+    await node.remove("b")
+    assert node.run("c")[0] == volume

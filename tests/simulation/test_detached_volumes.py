@@ -1,0 +1,167 @@
+"""Tests that deploys name the anonymous volumes that they detach, and that slots return to them, in virtual time."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL
+from common.model import Deployment, Node, Service, SlotPin, VolumePlacement
+from common.model.slot_pin import AnonymousVolume
+from manager.stacks.planner import plan_deploy
+from manager.stacks.removed_services import MAX_FORMER_SERVICES
+from manager.stacks.service_removal import plan_service_removal
+from manager.stacks.teardown import plan_stack_removal
+from manager.stacks.translate import prepare_deployment
+from manager.state.repin import move_pin
+from manager.state.slot_pins import current_volumes
+from manager.state.vault import Vault
+from manager.store.base import PutObject
+from tests.simulation.cluster import Simulation
+
+VAULT = Vault(bytes(32))
+POLICY = {"labels": {COMPOSE_MODE_LABEL: "true"}}
+DB = {"image": "db:1", "deploy": POLICY}
+PLAIN = DB | {"image": "plain:1"}  # without a VOLUME
+TMPFS = DB | {"volumes": [{"type": "tmpfs", "target": "/data"}]}
+
+
+class Shop(Simulation):
+    """Simulates a stack whose service db has written to its image's VOLUME on node0."""
+
+    def __init__(self, *, has_data: bool = True) -> None:
+        super().__init__()
+        self.add_node("node0")
+        self.deploy(DB)
+        self.add_node("node1")
+        volume = AnonymousVolume(self.db.id, "shop_db", 1, 1, "/data", has_data)
+        node = self.node("node0")
+        report = replace(node.description, anonymous_volumes=[volume], current_anonymous_volumes={"f00d": volume})
+        self.commit(PutObject(replace(node, description=report)))
+        self.settle()
+
+    def node(self, id: str) -> Node:
+        node = self.view.get(Node, id)
+        assert node is not None
+        return node
+
+    @property
+    def db(self) -> Service:
+        (service,) = self.view.find(Service, "name", "shop_db")
+        return service
+
+    def db_nodes(self) -> list[str]:
+        return [task.node_id for task in self.running(self.db.id)]
+
+    def inherits(self) -> bool:
+        return "f00d" in current_volumes(self.db, self.node("node0"))
+
+    def deploy(self, db: dict[str, Any] | None, **options: Any) -> list[str]:
+        """Deploy the stack with this definition of db, and return the notes about detached data."""
+        services = {"web": PLAIN, "db": db} if db else {"web": PLAIN}
+        paths = [] if db == PLAIN else ["/data"]
+        deployment = Deployment(project={"services": services}, image_volumes={"db": paths}, **options)
+        planned = plan_deploy(self.view, prepare_deployment("shop", deployment), VAULT, ids=self.new_id)
+        if planned.changes:
+            self.commit(*planned.changes)
+        self.advance(60)
+
+        for task in self.running(self.db.id) if db else ():
+            self.commit(PutObject(replace(task, status=replace(task.status, volume_paths=tuple(paths)))))
+        self.change_leader()
+        self.advance(60)
+        return [note for note in planned.plan.notes if "detaches" in note]
+
+
+@pytest.mark.parametrize(
+    ("db", "renews", "cause"),
+    [
+        (None, False, "the service is removed"),
+        (TMPFS, False, "another mount replaces it"),
+        (PLAIN, False, "neither the file nor the image"),
+        (DB | {"image": "db:2"}, True, "-V renews it"),
+        ({"image": "db:2", "deploy": POLICY | {"update_config": {"order": "start-first"}}}, False, "start-first"),
+    ],
+)
+def test_deploy_names_detached_data_once(db: dict[str, Any] | None, renews: bool, cause: str) -> None:
+    shop = Shop()
+    (note,) = shop.deploy(db, renew_volumes=renews)
+    assert note.startswith(f"service db: this deploy detaches the data in /data, because {cause}")
+    assert "volume f00d on node node0" in note
+    assert not shop.deploy(db, renew_volumes=renews)
+    assert not Shop(has_data=False).deploy(db, renew_volumes=renews)
+
+
+def test_update_that_keeps_the_volume_has_no_note() -> None:
+    assert not Shop().deploy(DB | {"image": "db:2"})
+
+
+@pytest.mark.parametrize("db", [None, TMPFS, PLAIN])
+def test_slot_waits_for_the_node_with_its_detached_volume(db: dict[str, Any] | None) -> None:
+    shop = Shop()
+    shop.deploy(db)
+    shop.set_node("node0", state="down")
+    shop.advance(600)
+    assert db is None or "node1" in shop.db_nodes()
+
+    shop.deploy(DB)
+    shop.set_node("node0", state="ready")
+    shop.advance(60)
+    assert (shop.db_nodes(), shop.inherits()) == (["node0"], True)
+
+
+@pytest.mark.parametrize("is_drained_first", [True, False])
+def test_drain_moves_the_volume_of_a_restored_service(is_drained_first: bool) -> None:
+    shop = Shop()
+    shop.deploy(None)
+    if is_drained_first:
+        shop.set_node("node0", availability="drain")
+    shop.deploy(DB)
+    shop.set_node("node0", availability="drain")
+    shop.settle()
+    assert [each.spec.name for each in shop.view.find(VolumePlacement, "owner", shop.db.id)] == ["f00d"]
+
+
+def test_repinned_slot_does_not_return_to_the_data_that_it_left() -> None:
+    shop = Shop()
+    (pin,) = shop.view.all(SlotPin)
+    shop.commit(*move_pin(shop.view, pin, shop.node("node1")))
+    shop.deploy(None)
+    shop.deploy(DB)
+    assert shop.db_nodes() == ["node1"]
+
+
+def test_volume_survives_more_removals_than_are_remembered() -> None:
+    shop = Shop()
+    for _ in range(MAX_FORMER_SERVICES + 2):
+        shop.deploy(None)
+        shop.deploy(DB)
+    assert (shop.inherits(), len(shop.db.former_services)) == (True, MAX_FORMER_SERVICES)
+
+
+@pytest.mark.parametrize("keep", [[], ["web"]])
+def test_down_forgets_removed_services(keep: list[str]) -> None:
+    shop = Shop()
+    shop.deploy(None)
+    shop.commit(*plan_stack_removal(shop.view, "shop", keep=keep)[0])
+    shop.advance(60)
+    assert not shop.view.count(SlotPin)
+    shop.deploy(DB)
+    assert not shop.inherits()
+
+
+def test_down_of_a_restored_service_abandons_its_volume() -> None:
+    shop = Shop()
+    shop.deploy(None)
+    shop.deploy(DB)
+    shop.commit(*plan_service_removal(shop.view, "shop", ["shop_db"])[0])
+    shop.deploy(DB)
+    assert not shop.inherits()
+
+
+@pytest.mark.parametrize("renewing_step", [0, 2, 3])
+def test_renewal_before_or_after_a_removal_abandons_the_volume(renewing_step: int) -> None:
+    shop = Shop()
+    for step, db in enumerate([DB | {"image": "db:2"}, None, DB, DB | {"image": "db:3"}]):
+        shop.deploy(db, renew_volumes=step == renewing_step)
+    assert not shop.inherits()
