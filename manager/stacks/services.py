@@ -125,8 +125,7 @@ def plan_service(
     if is_retagged:
         step = _explain_retagged_image(step, _image_name(updated))
     if desired.renew_volumes and step.restarts:
-        labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(updated.spec_version.index)}
-        updated = admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
+        updated = _renew_volumes(view, desired, existing, spec, updated.spec_version.index)
     if is_retagged:
         updated = replace(updated, image_copies={})  # the name no longer stands for the imported image
     updated = replace(updated, credentials=credentials, previous_credentials=previous_credentials)
@@ -134,6 +133,20 @@ def plan_service(
     if reruns and not updated.stopped and (tasks := finished_tasks(view, updated)):  # only those of this version
         return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids))
     return ObjectDeployPlan(step, (PutObject(updated),))
+
+
+def _renew_volumes(
+    view: StoreView, desired: DesiredService, existing: Service, spec: ServiceSpec, version: int
+) -> Service:
+    """Return the service updated to `spec`, whose version is `version`, without the anonymous volumes of earlier versions."""
+    if version in existing.past_templates:  # a reverted change reuses its old number, which would keep its volumes
+        templates = (spec.task_template, *existing.past_templates.values())
+        forced = max(template.force_update for template in templates) + 1
+        spec = replace(spec, task_template=replace(spec.task_template, force_update=forced))
+        version = admit_service_update(view, existing, spec, desired.middlewares).spec_version.index
+
+    labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(version)}
+    return admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
 
 
 def _keep_step(desired: DesiredService) -> DeployPlanStep:

@@ -67,7 +67,8 @@ class Shop(Simulation):
         self.advance(60)
 
         for task in self.running(self.db.id) if db else ():
-            self.commit(PutObject(replace(task, status=replace(task.status, volume_paths=tuple(paths)))))
+            if task.status.volume_paths is None:
+                self.commit(PutObject(replace(task, status=replace(task.status, volume_paths=tuple(paths)))))
         self.change_leader()
         self.advance(60)
         return [note for note in planned.plan.notes if "detaches" in note]
@@ -97,7 +98,7 @@ def test_update_that_keeps_the_volume_has_no_note() -> None:
 
 
 @pytest.mark.parametrize("db", [None, TMPFS, PLAIN])
-def test_slot_waits_for_the_node_with_its_detached_volume(db: dict[str, Any] | None) -> None:
+def test_slot_runs_only_on_the_node_with_its_detached_volume(db: dict[str, Any] | None) -> None:
     shop = Shop()
     shop.deploy(db)
     shop.set_node("node0", state="down")
@@ -105,8 +106,14 @@ def test_slot_waits_for_the_node_with_its_detached_volume(db: dict[str, Any] | N
     assert db is None or "node1" in shop.db_nodes()
 
     shop.deploy(DB)
+    if db is None:
+        assert "node1" not in shop.db_nodes()
+    else:
+        assert shop.db.update_status
+        assert "anonymous volume /data is on node node0" in shop.db.update_status.message
+
     shop.set_node("node0", state="ready")
-    shop.advance(60)
+    shop.deploy(DB)
     assert (shop.db_nodes(), shop.inherits()) == (["node0"], True)
 
 
@@ -164,4 +171,11 @@ def test_renewal_before_or_after_a_removal_abandons_the_volume(renewing_step: in
     shop = Shop()
     for step, db in enumerate([DB | {"image": "db:2"}, None, DB, DB | {"image": "db:3"}]):
         shop.deploy(db, renew_volumes=step == renewing_step)
+    assert not shop.inherits()
+
+
+def test_renewal_applies_to_a_reverted_change() -> None:
+    shop = Shop()
+    shop.deploy(TMPFS)
+    shop.deploy(DB, renew_volumes=True)
     assert not shop.inherits()

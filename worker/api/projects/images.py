@@ -104,7 +104,10 @@ async def _find_image_volumes(
     pins: Mapping[str, PinnedImage],
     lookup: ClusterImageLookup,
 ) -> dict[str, list[str]]:
-    """Return the known VOLUME paths by service. A download counts toward pull limits, so only stacks that can fail over cause one."""
+    """Return the known VOLUME paths by service.
+
+    A download counts toward pull limits, so only a stack that can fail over causes one, or an update, which may detach data.
+    """
     is_replicated = any(map(requests_replicas, deployment.project.get("volumes", {}).values()))
     volumes: dict[str, list[str]] = {}
 
@@ -114,9 +117,10 @@ async def _find_image_volumes(
             return
         image = request.image.at_digest(pin.digest) if pin.digest else request.image
         with suppress(ShoalError, TimeoutError):
+            is_update = await lookup.find_deployed_image(request.key) is not None
             if (paths := lookup.find_local_volumes(image.reference)) is not None:
                 volumes[request.key] = paths
-            elif is_replicated and await _will_pull_new_image(request, pin, lookup):
+            elif (is_replicated or is_update) and await _will_pull_new_image(request, pin, lookup):
                 volumes[request.key] = await resolver.fetch_volumes(image)
 
     await asyncio.gather(*map(inspect, requests))
