@@ -80,3 +80,15 @@ async def test_hangup_spares_a_process_that_ignores_it(harness: RuntimeHarness) 
     process.hang_up()
     await assert_terminated(process, signal.SIGHUP)
     assert list_commands(init) == [b"sleep 1000", b"sleep 999"]
+
+
+async def test_hangup_ends_an_interactive_shell_and_its_job(harness: RuntimeHarness) -> None:
+    init = await harness.run("c", "sleep", "1000")
+    process = await harness.runtime.exec("c", harness.exec_spec("e", "sh", tty=True, stdin=True))
+    await process.streams.write(b"sleep 999\n")
+    await eventually(lambda: b"sleep 999" in list_commands(init), timeout=120)
+
+    process.hang_up()
+    await process.wait()
+    process.streams.close()
+    assert list_commands(init) == [b"sleep 1000"]
