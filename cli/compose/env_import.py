@@ -120,7 +120,7 @@ class ImportedFile:
 
 
 @reporting_compose_errors()
-def read_entries_to_import(path: str, *, is_raw: bool) -> list[DotenvEntry]:
+def read_entries_to_import(path: str, *, is_raw: bool, allows_empty: bool) -> list[DotenvEntry]:
     """Return the lines of the file of `shoal env import`. Raises CliError."""
     label = "standard input" if path == "-" else path
     text = ProjectFileReader().read_text(path)
@@ -131,7 +131,8 @@ def read_entries_to_import(path: str, *, is_raw: bool) -> list[DotenvEntry]:
         echo(f"Skipping {name}, which is needed to find the stack: set it wherever you deploy from", err=True)
     if "COMPOSE_PROJECT_NAME" in names:
         echo("A clone without it may deploy another stack: to prevent that, set `name:` in the compose file", err=True)
-    if names.issubset(LOCAL_ONLY_VARIABLES):
+    is_empty_file = not names and os.path.isfile(path)  # an empty pipe usually means that its command has failed
+    if names.issubset(LOCAL_ONLY_VARIABLES) and not (is_empty_file and allows_empty):
         raise CliError(f"{label} has no variables to store: expected lines of NAME=VALUE")
     if len(names.difference(LOCAL_ONLY_VARIABLES)) > MAX_VARIABLES:
         raise CliError(f"a stack can store at most {MAX_VARIABLES} variables: remove those that are unused")

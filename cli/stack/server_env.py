@@ -62,7 +62,7 @@ class ServerEnvFiles:
     def store(self) -> None:
         path = stack_api_path(self._stack, "variables")
         for file in self._files:
-            if file.values:
+            if file.values or self._stored.empty_files is not None:
                 self._client.post(path, file.build_update(self._stored))
 
     def _read_project_files(self) -> None:

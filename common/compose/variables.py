@@ -84,6 +84,7 @@ class StoredVariables(NamedTuple):
     - `references`: by plain key, the plain keys that a value follows. It is None while a manager runs a version before 0.5.0.
     - `unused`: only filled in with `unused=1`.
     - `unstorable`: by env file, the server's variables that `up --import` skips. Only the client fills it in.
+    - `empty_files`: the env files that were imported without variables. It is None while a manager runs a version before 0.6.0.
     """
 
     values: Mapping[str, str] = {}
@@ -95,6 +96,7 @@ class StoredVariables(NamedTuple):
     unused: UnusedVariables = UnusedVariables()
     former: Mapping[str, Mapping[str, Any]] = {}
     unstorable: Mapping[str, Mapping[str, str]] = {}
+    empty_files: Sequence[str] | None = None
 
     @classmethod
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:
@@ -108,6 +110,7 @@ class StoredVariables(NamedTuple):
             former=body.get("Former", {}),
             shared_with=body.get("SharedWith"),
             references=body.get("References"),
+            empty_files=body.get("EmptyFiles"),
             unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
         )
 
@@ -120,9 +123,13 @@ class StoredVariables(NamedTuple):
             "Former": self.former,
             "SharedWith": self.shared_with,
             "References": self.references,
+            "EmptyFiles": self.empty_files,
             "Unused": self.unused.keys,
             "EnvFiles": self.unused.files,
         }
+
+    def has_empty_file(self, file: str) -> bool:
+        return file in (self.empty_files or ())
 
     def inherited_by(self, service: str) -> Collection[str]:
         if self.inherited is None:
@@ -183,9 +190,11 @@ def with_imported_file(stored: Mapping[str, str], file: str, values: Mapping[str
     return updated
 
 
-def find_variable_keys(stored: Mapping[str, str], arguments: Iterable[str]) -> Iterator[tuple[str, str]]:
+def find_variable_keys(
+    stored: Mapping[str, str], arguments: Iterable[str], empty_files: Iterable[str] = ()
+) -> Iterator[tuple[str, str]]:
     """Yield each NAME or FILE:NAME of a user with every key that it means, which need not exist yet. Raises InvalidArgument."""
-    files = {split_variable_key(key)[0] for key in stored}
+    files = {split_variable_key(key)[0] for key in stored}.union(empty_files)
     keys_by_name: dict[str, list[str]] = {}
     for key in sorted(stored):
         keys_by_name.setdefault(split_variable_key(key)[1], []).append(key)
@@ -239,14 +248,18 @@ def check_variable(name: str, value: str) -> None:
         raise InvalidArgument(f"the value of {name} is encrypted with sops: decrypt it with `sops decrypt`")
 
 
+def check_env_file_name(file: str) -> None:
+    if len(file) > MAX_FILE_NAME_LENGTH or not file.isprintable():
+        raise InvalidArgument(f"invalid env file {file[:MAX_FILE_NAME_LENGTH]!r}: use its path in the project")
+
+
 def check_stored_variables(stored: Mapping[str, str]) -> None:
     """Raise InvalidArgument unless a stack can store exactly these variables."""
     if len(stored) > MAX_VARIABLES:
         raise InvalidArgument(f"a stack can store at most {MAX_VARIABLES} variables: remove those that are unused")
     for key, value in stored.items():
         file, name = split_variable_key(key)
-        if len(file) > MAX_FILE_NAME_LENGTH or not file.isprintable():
-            raise InvalidArgument(f"invalid env file {file[:MAX_FILE_NAME_LENGTH]!r}: use its path in the project")
+        check_env_file_name(file)
         check_variable(name, value)
     if sum(len(value.encode()) for value in stored.values()) > MAX_TOTAL_SIZE:
         raise InvalidArgument(

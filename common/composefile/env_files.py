@@ -146,11 +146,12 @@ def _find_env_files(name: str, compose: MergedComposeFiles, inherited: Collectio
         file = written if written in recorded else env_file_name(path, compose.directory)
         is_imported = bool(variables_of_file(stored.values, file))
         supplied = supply_env_file(stored.values, file, () if exists else inherited)
+        is_stored = bool(supplied) or stored.has_empty_file(file)
         yield EnvFile(
             path,
             file,
             is_raw=bool(form) or not compose.compose_mode,
-            is_read=not is_imported if exists else is_required and not supplied,
+            is_read=not is_imported if exists else is_required and not is_stored,
             is_imported=is_imported,
             stored=supplied,
             recorded=recorded.get(written),

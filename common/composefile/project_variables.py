@@ -39,9 +39,10 @@ def read_project_variables(
     values: dict[str, str] = {}
     files = {}
     for path in env_files or default_env_files(directory, shell):
-        imported = variables_of_file(stored.values, env_file_name(path, directory)) if env_files else {}
+        file = env_file_name(path, directory)
+        imported = variables_of_file(stored.values, file) if env_files else {}
         values |= imported
-        if not imported or os.path.exists(path):
+        if not (imported or stored.has_empty_file(file)) or os.path.exists(path):
             own = parse_dotenv(reader.read_text(path), path, outranking, {**shared, **values}, on_unset)
             files[path] = [name for name, value in own.items() if value]
             values |= own

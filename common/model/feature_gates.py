@@ -43,6 +43,7 @@ DEPLOY_PROGRESS = "deploy progress"  # an older leader would not record it, and 
 STACK_VARIABLES = "stack variables"  # an older manager cannot read them in the log
 ENV_FILES = "env files"  # an older manager would mix the variables of all imported files
 VARIABLE_REFERENCES = "variable references"  # an older manager would not update the values that refer to a variable
+EMPTY_ENV_FILES = "empty env files"  # an older manager would ignore their import
 STACK_BUILDS = "stack builds"  # an older leader would ignore the user of a followed stack, and requests to poll
 FILE_GENERATIONS = "file generations"  # an older node would drop `Task.project_files`
 REPOSITORY_REPORTS = "repository reports"  # an older node does not report which backups it hosts
@@ -72,6 +73,7 @@ SUPPORTED_FEATURES = [
     STACK_VARIABLES,
     ENV_FILES,
     VARIABLE_REFERENCES,
+    EMPTY_ENV_FILES,
     STACK_BUILDS,
     REPOSITORY_REPORTS,
     FILE_GENERATIONS,

@@ -27,4 +27,5 @@ class StoredVariablesJson(TypedDict):
     SharedWith: NotRequired[Collection[str] | None]
     References: NotRequired[Mapping[str, Collection[str]] | None]
     Unused: NotRequired[Sequence[str]]
+    EmptyFiles: NotRequired[Sequence[str] | None]
     EnvFiles: NotRequired[Mapping[str, bool]]

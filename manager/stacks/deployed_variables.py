@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from common.compose.variables import StoredVariables, digest_value, project_variables, split_variable_key, variable_key
 from common.errors import Conflict
 from common.model import Deployment
-from common.model.feature_gates import ENV_FILES, VARIABLE_REFERENCES
+from common.model.feature_gates import EMPTY_ENV_FILES, ENV_FILES, VARIABLE_REFERENCES
 from common.model.stack import VariableTemplate
 from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.former_sources import find_former_sources
@@ -21,7 +21,7 @@ from manager.validation.version_skew import find_outdated_manager
 
 
 def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> StoredVariables:
-    values, expressions = read_variable_set(view, name, vault)
+    values, expressions, empty_files = read_variable_set(view, name, vault)
     scope = find_variable_scope(view, name, vault)
     services = [*scope.withheld, *scope.excluded]
     templates = {}
@@ -40,6 +40,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         former=find_former_sources(view, name, vault),
         shared_with=[*scope.withheld] if scope.is_shared else None,
         references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
+        empty_files=None if find_outdated_manager(view, EMPTY_ENV_FILES) else empty_files,
     )
 
 

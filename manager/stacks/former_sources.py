@@ -65,7 +65,7 @@ def record_stack_removal(
 
     sealed = vault.seal(record.id, msgspec.json.encode(sources)) if sources else b""
     updated = replace(record, sealed_sources=sealed, scope=find_scope_to_record(view, record, vault))
-    if not (sources or record.variables or record.unapproved_user):
+    if not (sources or record.variables or record.empty_files or record.unapproved_user):
         return [DeleteObject(updated)]
     return [] if updated == record else [PutObject(updated)]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from common.compose.variables import (
     DOTENV,
+    MAX_VARIABLES,
+    check_env_file_name,
     check_stored_variables,
     check_variable,
     digest_value,
@@ -41,6 +43,7 @@ class VariableSet(NamedTuple):
 
     values: Mapping[str, str]
     expressions: Expressions = {}
+    empty_files: Sequence[str] = ()
 
 
 def find_stack_variables(view: StoreView, stack: str) -> StackVariables | None:
@@ -61,7 +64,9 @@ def read_stored_variables(view: StoreView, stack: str, vault: Vault) -> dict[str
 def read_variable_set(view: StoreView, stack: str, vault: Vault) -> VariableSet:
     histories = _read_histories(view, stack, vault)
     expressions = {key: history.current for key, history in histories.items() if history.current}
-    return VariableSet(read_stored_variables(view, stack, vault), expressions)
+    record = find_stack_variables(view, stack)
+    empty_files = tuple(record.empty_files) if record else ()
+    return VariableSet(read_stored_variables(view, stack, vault), expressions, empty_files)
 
 
 def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -> VariableSet:
@@ -77,7 +82,7 @@ def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -
     expressions = without_variables(stored.expressions, with_plain_keys(removed))
 
     if update.file is None:
-        named = find_variable_keys(stored.values, update.values)
+        named = find_variable_keys(stored.values, update.values, stored.empty_files)
         assigned = {key: name for name, key in named if not _follows_namesake(key, name, stored)}
         values |= {key: update.values[name] for key, name in assigned.items()}
     else:
@@ -93,7 +98,17 @@ def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -
             expressions[key] = update.expressions[name]
     if update.expressions:
         check_expressions_size(expressions)
-    return VariableSet(_expand(values, expressions, with_plain_keys(assigned)), expressions)
+    expanded = _expand(values, expressions, with_plain_keys(assigned))
+    return VariableSet(expanded, expressions, _add_empty_file(stored.empty_files, update))
+
+
+def _add_empty_file(files: Sequence[str], update: VariablesUpdate) -> Sequence[str]:
+    if update.values or not update.file or update.file in files:
+        return files
+    check_env_file_name(update.file)
+    if len(files) >= MAX_VARIABLES:
+        raise InvalidArgument(f"a stack can store at most {MAX_VARIABLES} empty env files: use `required: false`")
+    return (*files, update.file)
 
 
 def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vault: Vault, author: str) -> list[Change]:
@@ -118,7 +133,8 @@ def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vaul
     expressions = without_variables(expressions, with_plain_keys(removed))
 
     others = {key: expression for key, expression in expressions.items() if key not in restored}
-    return store_variable_set(view, stack, VariableSet(_expand(values, others, restored), expressions), vault, author)
+    variables = VariableSet(_expand(values, others, restored), expressions, stored.empty_files)
+    return store_variable_set(view, stack, variables, vault, author)
 
 
 def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vault: Vault, author: str) -> list[Change]:
@@ -129,7 +145,7 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
         return []
     check_stored_variables(variables.values)
     record = find_stack_variables(view, stack) or create_variables_record(view, stack)
-    if not variables.values and not record.sealed_sources:
+    if not (variables.values or variables.empty_files or record.sealed_sources):
         return [DeleteObject(record)]
 
     old = stored._replace(values=with_plain_keys(stored.values))
@@ -148,7 +164,8 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
                 at=view.now,
             )
     scope = find_scope_to_record(view, record, vault)
-    return [PutObject(replace(record, variables=[entries[key] for key in sorted(variables.values)], scope=scope))]
+    kept = [entries[key] for key in sorted(variables.values)]
+    return [PutObject(replace(record, variables=kept, scope=scope, empty_files=[*variables.empty_files]))]
 
 
 def _follows_namesake(key: str, name: str, stored: VariableSet) -> bool:

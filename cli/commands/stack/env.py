@@ -146,8 +146,10 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
     stored = require_stored_variables(session.client, stack)
     shared = project_variables(stored.values)
     target = find_import_target(session.client, stack, stored, file, named)
-    entries = read_entries_to_import(file, is_raw=target.is_raw)
-    if not named and is_stored_as_project_variables(target, [entry.name for entry in entries], stored):
+    is_new_file = bool(target.name) and not variables_of_file(stored.values, target.name)
+    allows_empty = is_new_file and stored.empty_files is not None
+    entries = read_entries_to_import(file, is_raw=target.is_raw, allows_empty=allows_empty)
+    if entries and not named and is_stored_as_project_variables(target, [entry.name for entry in entries], stored):
         echo(
             f"The stack's .env keeps standing in for {target.name}. To separate them, pass --as {target.name}.",
             err=True,
@@ -227,7 +229,7 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
     else:
         stored = require_stored_variables(session.client, stack)
         with reporting_compose_errors():
-            names = [key for _, key in find_variable_keys(stored.values, names)]
+            names = [key for _, key in find_variable_keys(stored.values, names, stored.empty_files or ())]
         keys = {*map(plain_key, names)}
         _report_references(stored, keys, is_removal=verb == "Unset")
     if applies:
@@ -235,7 +237,7 @@ def _update(session: CliSession, stack: str, update: Mapping[str, Any], *, appli
         return
 
     session.client.post(stack_api_path(stack, "variables"), {**update, "By": deploying_user()})
-    echo(f"{verb} {', '.join(names)} for stack {stack} on context {session.context_name}")
+    echo(f"{verb} {', '.join(names) or 'an empty env file'} for stack {stack} on context {session.context_name}")
     _report_effect(session, stack, keys)
 
 

@@ -20,6 +20,27 @@ def import_two_files(laptop: Checkout, clone: Checkout) -> None:
         laptop.shoal(command)
 
 
+def test_clone_can_lack_a_file_that_was_imported_with_only_comments(laptop: Checkout, clone: Checkout) -> None:
+    laptop.write(TWO_FILES | {"web.env": "# CACHE=1g", "pay.env": "", "other.env": ""})
+    clone.write(TWO_FILES)
+    for arguments in ("other.env", "--as web.env /dev/null"):
+        assert "has no variables" in laptop.shoal(f"env import {arguments}", 1)
+    for command in ("env import web.env", "env import pay.env", "up --wait"):
+        laptop.shoal(command)
+
+    for command in (
+        "up --wait",
+        "down --volumes",
+        "up -d -p shop --env-file pay.env",
+        "up --wait",
+        "env set web.env:CACHE=2g --apply",
+    ):
+        clone.shoal(command)
+    assert (clone.environment(), clone.environment("pay")) == ({"CACHE": "2g"}, {})
+    clone.shoal("rollback")
+    clone.shoal("up --wait")
+
+
 def test_imported_files_stay_separate(laptop: Checkout, clone: Checkout) -> None:
     import_two_files(laptop, clone)
     clone.shoal("up --wait")
