@@ -43,7 +43,8 @@ _PROBLEM_INDENT = " " * len("warning  ")
 class StatusReport:
     """Formats a response of the status endpoint. `addresses` holds the URLs and ports by service name.
 
-    With `trunc`, the least important rows are omitted if the report would be higher than the screen.
+    With `trunc`, the least important rows are omitted if the report would be higher than the screen. Only the failover fixes
+    of a stack without problems can exceed it.
     """
 
     def __init__(
@@ -65,7 +66,10 @@ class StatusReport:
         lines = [*heading, *services, *restarts, *volumes, *problems]
         if self._trunc:
             lines = [truncate_to_width(line, WIDTH) for line in lines]
-        return [*lines, *self._failover_section(self._limit(HEIGHT) - len(lines))]
+
+        may_scroll = bool(self._status["Stack"]) and not self._status["Problems"]
+        failover_height = _UNLIMITED if may_scroll else self._limit(HEIGHT) - len(lines)
+        return [*lines, *self._failover_section(failover_height)]
 
     def _limit(self, lines: int) -> int:
         return lines if self._trunc else _UNLIMITED

@@ -128,6 +128,10 @@ async def test_status_lists_an_empty_image_volume_without_reporting_a_problem(ma
     assert await plan(manager, service(command=["changed"]), images={}) == [note]
 
     status["Services"] *= 20
+    status["Problems"] = []
+    assert StatusReport(status, {}).lines()[-4:] == note.splitlines()[1:]
+
+    status["Problems"] = [{"Level": "error", "Text": "node w1 is down", "Remedy": ""}]
     crowded = StatusReport(status, {}).lines()
     assert len(crowded) <= HEIGHT
     assert crowded[-1] == "Cannot fail over (add --no-trunc for the fixes): cache"
