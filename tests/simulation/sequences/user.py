@@ -358,15 +358,21 @@ class StackUser:
     def do_down_volumes(self) -> None:
         database = self.deployed().get("db")  # an outgoing task can have an earlier revision's volume, which is kept
         volume = database and f"{self._stack}_{container_of(database['Spec']['TaskTemplate']).volume}"
+        defined = {f"{self._stack}_{name}" for name in self.file.names.values()}
+        orphans = [each["Spec"] for each in self.checks.objects("services") if each["Spec"]["Name"] not in defined]
+        declared = {f"{self._stack}_{self.file.container(role).volume}" for role in self.file.names}
+        deletable = {name for name in declared if f'"Source": "{name}"' not in json.dumps(orphans)}
+
         result = self.shoal("down", "--volumes")
         require(result.code == 0, "down-succeeds", result.output)
         self.checks.check_removed()
         self._target.wait(20)
-        for name in [
-            name
-            for name in self.checks.rows
-            if name == volume or re.search(rf"volume {name}\b.*removed", result.output)
-        ]:
+
+        deleted = set(re.findall(r"^volume (\S+) .*removed", result.output, re.MULTILINE))
+        require(deleted <= declared, "data-is-kept", result.output)
+        if volume in deletable:
+            deleted.add(volume)
+        for name in deleted & self.checks.rows.keys():
             self.checks.deleted_rows.update(self.checks.rows.pop(name))
         self._backups.clear()
 
