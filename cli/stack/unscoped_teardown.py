@@ -11,6 +11,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.names.services import Service
+from cli.names.volumes import fetch_cluster_volumes
 from common.compose.names import STACK_LABEL
 from common.specs.volume_names import matches_mount_source
 from common.volume_retention import (
@@ -59,8 +60,10 @@ def delete_volumes_by_name(client: DaemonClient, stack: str, removal: LimitedRem
                 raise
         else:
             steps.append({"Kind": "volume", "Name": name, "Action": "remove"})
-    if removal.kept:
-        notes.append(describe_kept_named_volumes(removal.kept))
+
+    existing = fetch_cluster_volumes(client) or {}
+    if kept := [name for name in removal.kept if name in existing]:
+        notes.append(describe_kept_named_volumes(kept))
     return {"Name": stack, "Changed": bool(steps), "Steps": steps, "Notes": notes}
 
 
