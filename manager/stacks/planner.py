@@ -47,7 +47,7 @@ from manager.stacks.rollback import find_migrations, find_skipped_migrations, re
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
 from manager.stacks.services import DesiredService, MissingReference, plan_service
 from manager.stacks.serving import find_service_sources
-from manager.stacks.shared_volumes import find_second_data_stores, foreign_volume_warnings
+from manager.stacks.shared_volumes import check_no_second_data_store, foreign_volume_warnings
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.update_warnings import inferred_order_warnings, update_config_warnings
 from manager.stacks.volumes import plan_new_volumes
@@ -111,8 +111,8 @@ def plan_deploy(
     )
     if planner.errors:
         raise DeployRejected(planner.errors)
-    if not restored and (conflicts := [*find_second_data_stores(view, name, prepared.services)]):
-        raise DeployRejected(conflicts)
+    if not restored:
+        check_no_second_data_store(view, name, prepared.services)
     if restored:
         planner.changes = release_restored_services(planner.planned_view, planner.changes)
     planner.changes, maintenance_notes = carry_over_maintenance(view, planner.planned_view, name, planner.changes)
@@ -132,9 +132,7 @@ def plan_deploy(
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
-    project = revised.current_revision.project
-    blocked = find_blocked_services(planner.planned_view, name, project, deployment.image_volumes)
-    failover_notes = {service.key: service.to_note() for service in blocked if service.key in prepared.services}
+    failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 
     notes = [*deployment.notes, *translated.notes, *volume_warnings.placement_warnings(view, prepared.services)]
@@ -156,6 +154,13 @@ def plan_deploy(
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
     detaches_empty_volumes = any(not each.volume.report.has_data for each in detachments)
     return PlannedDeploy(plan, planner.changes, detaches_empty_volumes)
+
+
+def _describe_blocked_failovers(planned: StoreView, stack: Stack, prepared: PreparedDeployment) -> dict[str, str]:
+    """Return a note for each deployed service that cannot fail over, by compose key."""
+    project = stack.current_revision.project
+    blocked = find_blocked_services(planned, prepared.name, project, prepared.deployment.image_volumes)
+    return {service.key: service.to_note() for service in blocked if service.key in prepared.services}
 
 
 def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment, vault: Vault, note: str) -> Stack:

@@ -19,6 +19,7 @@ from common.model.shared import Mount
 from common.specs.bind_mounts import mount_host_path, normalize_host_path, paths_overlap
 from common.specs.volume_placement import has_volume_affinity, is_global, is_shared_storage
 from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.stacks.plan import DeployRejected
 from manager.state.group_locations import find_task_nodes
 from manager.state.lookup import redact_if_hidden, stack_name_of
 from manager.state.slot_pins import without_shared_paths
@@ -48,8 +49,15 @@ def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, 
     return dict.fromkeys(warnings)
 
 
-def find_second_data_stores(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> Iterator[ComposeError]:
-    """Yield an error for each volume in which a new data store would write the files of its namesake in another stack."""
+def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
+    """Raise DeployRejected if a new data store would write the files of another stack's service of the same name."""
+    if errors := [*_find_second_data_stores(view, stack, services)]:
+        raise DeployRejected(errors)
+
+
+def _find_second_data_stores(
+    view: StoreView, stack: str, services: Mapping[str, ServiceSpec]
+) -> Iterator[ComposeError]:
     for key, spec in services.items():
         if not _is_new_data_store(view, spec):
             continue

@@ -9,8 +9,7 @@ from common.compose.runtime_policy import RETAINING_SWARM_POLICY, SWARM_POLICY, 
 from common.model import Service, Task
 from manager.state.update_order import starts_replacement_first
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_references import SHOP, deploy
-from tests.unit.manager.api.test_slot_pins import project, service, start_tasks, workers
+from tests.unit.manager.api.deploys import SHOP, deploy, project, service, start_tasks, workers
 
 __all__ = ["workers"]
 SECTIONS: dict[str, Any] = {"volumes": {"data": {}}, "networks": {"default": {"attachable": True}}}

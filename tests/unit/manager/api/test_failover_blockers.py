@@ -13,9 +13,7 @@ from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY
 from manager.api.status import PATH as STATUS_PATH
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_references import SHOP, deploy
-from tests.unit.manager.api.test_second_stack import GLOBAL
-from tests.unit.manager.api.test_slot_pins import project, service, start_tasks, workers  # noqa: F401
+from tests.unit.manager.api.deploys import GLOBAL, SHOP, deploy, project, service, start_tasks, workers  # noqa: F401
 
 DB = {"db": service("data:/data")}
 VOLUMES = {

@@ -22,20 +22,9 @@ from common.model.target import BackupTargetSpec
 from common.protocol import references
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NODE_DATA_PATH
 from manager.api.references import PATH as REFERENCES_PATH
-from manager.api.stacks import PATH as STACKS_PATH
 from manager.store.base import KINDS, PutObject
 from tests.unit.manager.api.api import NODE, Api
-
-SHOP = f"{STACKS_PATH}/shop"
-
-
-async def deploy(manager: Api, services: dict[str, Any], stack: str = "shop", **extra: Any) -> list[str]:
-    """Deploy services, and return the plan's notes. Lowercase keywords are compose sections, and the others request fields."""
-    sections = {key: value for key, value in extra.items() if key.islower()}
-    fields = {key: value for key, value in extra.items() if not key.islower()}
-    project = {"services": {key: {"image": "busybox", **service} for key, service in services.items()}, **sections}
-    notes: list[str] = (await manager.post(f"{STACKS_PATH}/{stack}", {"Project": project, **fields}))["Notes"]
-    return notes
+from tests.unit.manager.api.deploys import SHOP, deploy
 
 
 async def holders(manager: Api, kind: str, name: str) -> list[tuple[str, str]]:

@@ -5,17 +5,16 @@ from typing import Any
 
 import pytest
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Secret
+from manager.api.stacks import PATH as STACKS_PATH
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_references import SHOP, STACKS_PATH, deploy
-from tests.unit.manager.api.test_slot_pins import project, service, workers  # noqa: F401
+from tests.unit.manager.api.deploys import GLOBAL, SHOP, deploy, project, service, workers  # noqa: F401
 
 STAGING = f"{STACKS_PATH}/staging"
 NAMED = {"name": "shop-data"}
 CACHE = {**NAMED, "x-shoal": {"empty": "allowed"}}
 NFS = {**NAMED, "driver_opts": {"type": "nfs", "o": "addr=127.0.0.1", "device": ":/data"}}
-GLOBAL = {"mode": "global", "labels": {COMPOSE_MODE_LABEL: "true"}}
 
 
 def sharing_project(content: bytes = b"a=1", command: str = "run") -> dict[str, Any]:

@@ -5,10 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Node, NodeDescription, Service, SlotPin, Stack, Task, TaskState
-from common.model.feature_gates import SUPPORTED_FEATURES
-from common.model.node import NodeStatus
+from common.model import Node, Service, SlotPin, Stack, Task
 from common.model.slot_pin import AnonymousVolume
 from common.project_paths import CONFIG_FILE, DATA_PATH, PATH_KIND_LABEL, volume_key
 from common.projectfiles.deployed import PATH_KEY
@@ -20,34 +17,7 @@ from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import ALICE, forwarded_headers
 from tests.harness.findings import list_findings
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_references import SHOP, deploy
-
-
-@pytest.fixture(autouse=True)
-async def workers(manager: Api) -> None:
-    for name in ("w1", "w2"):
-        description = NodeDescription(hostname=name, features=SUPPORTED_FEATURES)
-        await manager.store.commit(
-            [PutObject(Node(id=name, description=description, status=NodeStatus(state="ready")))]
-        )
-
-
-def service(*volumes: str, on: str = "", **extra: Any) -> dict[str, Any]:
-    placement = {"constraints": [f"node.hostname=={on}"]} if on else {}
-    return {"volumes": volumes, "deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}, "placement": placement}, **extra}
-
-
-def project(services: dict[str, Any], **sections: Any) -> dict[str, Any]:
-    return {"Project": {"services": {key: {"image": "busybox", **spec} for key, spec in services.items()}, **sections}}
-
-
-async def start_tasks(manager: Api) -> None:
-    await manager.settle()
-    view = manager.store.view()
-    for task in view.find(Task, "state", TaskState.ASSIGNED):
-        status = replace(task.status, state=TaskState.RUNNING, up_since=view.now)
-        await manager.store.commit([PutObject(replace(task, status=status))])
-    await manager.settle()
+from tests.unit.manager.api.deploys import SHOP, deploy, project, service, start_tasks, workers  # noqa: F401
 
 
 async def listed_pins(manager: Api) -> list[tuple[str, str, list[str]]]:

@@ -9,8 +9,8 @@ from common.compose.names import STACK_LABEL
 from common.model import Service
 from common.web.service_routes import explicit_web_routes
 from manager.api.web import PATH
+from tests.unit.manager.api.deploys import deploy
 from tests.unit.manager.api.test_admission import add_deploy_user, update
-from tests.unit.manager.api.test_references import deploy
 from tests.unit.manager.api.test_web import Api, create, make_service_spec, set_label_source, traefik_labels
 
 HOST, USERS = "www.shop.internal", "traefik.http.middlewares.auth.basicauth.users"
