@@ -36,7 +36,7 @@ def read_volume_scope(
         services=[cluster_service_name(project.name, key) for key in selected],
         inactive_services=[cluster_service_name(project.name, key) for key in project.inactive],
         volumes=volumes,
-        removes_orphans=remove_orphans,
+        removes_orphans=remove_orphans and not names,
     )
 
 

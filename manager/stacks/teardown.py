@@ -82,15 +82,11 @@ def plan_stack_removal(
         steps.append(DeployPlanStep(kind=kind, name=resource.spec.name, action="remove"))
 
     if volumes:
-        candidates = _find_candidate_volumes(view, name, services, kept, declared_volumes)
+        candidates = _find_candidate_volumes(view, name, services, kept, declared_volumes, scope)
         for volume in select_deleted_volumes(view, name, candidates, kept, scope):
             changes += request_volume_removal(view, volume, name, ids)
             steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
-        retaining = [service for service in services if runtime_policy(service.spec.labels).retains_data]
-        if scope is not None:
-            changes += request_anonymous_volume_removal(view, name, retaining, scope, ids)
-        elif retaining and not kept:
-            changes += request_volume_removal(view, anonymous_volume_pattern(name), name, ids)
+        changes += _remove_anonymous_volumes(view, name, services, kept, scope, ids)
     if kept:
         return [*changes, *forget_removed_services(view, name)], steps
 
@@ -125,13 +121,38 @@ def _removable_resources(view: StoreView, stack: str, kept: Collection[str]) -> 
 
 
 def _find_candidate_volumes(
-    view: StoreView, stack: str, removed: list[Service], kept: Collection[str], declared: Collection[str]
+    view: StoreView,
+    stack: str,
+    removed: list[Service],
+    kept: Collection[str],
+    declared: Collection[str],
+    scope: VolumeScope | None,
 ) -> set[str]:
     volumes = find_deployed_volumes(view, stack)
     if kept:  # a volume that no service mounts may belong to the project that stays
         mounted = {volume for service in removed for volume in mounted_volume_names(view, service)}
         volumes &= {*mounted, *declared}
-    return volumes | find_leftover_volumes(view, stack, declared)
+
+    if scope is not None:
+        volumes |= find_leftover_volumes(view, stack, scope.volumes)
+    elif not find_stack(view, stack) and not view.find(Service, "stack", stack):
+        volumes |= find_leftover_volumes(view, stack, declared)
+    return volumes
+
+
+def _remove_anonymous_volumes(
+    view: StoreView,
+    stack: str,
+    removed: list[Service],
+    kept: Collection[str],
+    scope: VolumeScope | None,
+    ids: Callable[[], str],
+) -> Iterator[Change]:
+    retaining = [service for service in removed if runtime_policy(service.spec.labels).retains_data]
+    if scope is not None:
+        yield from request_anonymous_volume_removal(view, stack, retaining, scope, ids)
+    elif retaining and not kept:
+        yield from request_volume_removal(view, anonymous_volume_pattern(stack), stack, ids)
 
 
 def _release_pins(view: StoreView, stack: str, scope: VolumeScope | None) -> Iterator[Change]:

@@ -48,9 +48,7 @@ def find_deployed_volumes(view: StoreView, stack: str) -> set[str]:
 
 
 def find_leftover_volumes(view: StoreView, stack: str, declared: Collection[str]) -> set[str]:
-    """Return the declared volumes that outlasted the stack, for example because a node created them after the removal request."""
-    if find_stack(view, stack) or view.find(Service, "stack", stack):
-        return set()
+    """Return the declared volumes that exist under the stack's name, even if its current revision lacks them or it was removed."""
     names = _resolve_sources(view, declared)
     return {name for name in names if is_sole_owner(view, stack, name) and not view.find(Volume, "name", name)}
 

@@ -5,6 +5,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.model import Deployment, Node, Volume
+from common.volume_retention import VolumeScope
 from manager.stacks.planner import plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
@@ -72,3 +73,15 @@ def test_removed_stack_loses_only_declared_volumes_that_nothing_else_could_own()
 
     _, steps = plan_stack_removal(cluster.view, "shop", volumes=True, declared_volumes=[*declared, "shop_missing"])
     assert [step.name for step in steps] == ["shop_cache"]
+
+
+def test_files_select_a_volume_that_the_last_deploy_did_not_declare() -> None:
+    cluster = Simulation()
+    cluster.add_node("node")
+    deploy_stack(cluster, "shop", {"cache": {}})
+    node = cluster.view.get(Node, "node")
+    description = replace(node.description, volumes=["shop_cache", "shop_data"], volume_stacks=["shop"])
+    cluster.commit(PutObject(replace(node, description=description)))
+
+    _, steps = plan_stack_removal(cluster.view, "shop", volumes=True, scope=VolumeScope(volumes=["shop_data"]))
+    assert [step.name for step in steps if step.kind == "volume"] == ["shop_data"]

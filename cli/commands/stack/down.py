@@ -81,10 +81,10 @@ def down(
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
     _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
+    volume_scope = read_volume_scope(session.client, loader, names, remove_orphans=remove_orphans) if volumes else None
 
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
-            volume_scope = read_volume_scope(session.client, loader, names) if volumes else None
             remove_with_dependents(
                 session.client,
                 name,
@@ -99,7 +99,6 @@ def down(
         return
 
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
-    volume_scope = read_volume_scope(session.client, loader, remove_orphans=remove_orphans) if volumes else None
     try:
         remove_stack(
             session.client,

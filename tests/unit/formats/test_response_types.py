@@ -62,7 +62,7 @@ STRUCTS = {
 # The keys that do not come from the Struct, because the code that converts it sets them.
 ADDED_KEYS = {
     notifications.ReceiverJson: {"Server", "Trouble", "Faults"},
-    Plan: {"Variables"},
+    Plan: {"HasVolumeScope", "Variables"},
     registry.RegistryAccountJson: {"Trouble"},
     stacks.RevisionJson: {"Message", "Changes"},
     users.UserJson: {"TokenUntil", "CertificateUntil"},
