@@ -169,6 +169,7 @@ test-traefik: setup
 test-compose: setup
 	packaging/peer
 	$(PYTEST) tests/release/development
+	$(PY) -m tests.comparison --steps 2000 --shrink
 	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
 	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/test_compose_parity.py
 

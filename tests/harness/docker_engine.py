@@ -22,7 +22,7 @@ class DockerEngine(Daemon):
         self.state.mkdir(exist_ok=True)
         cgroup = DaemonSettings(root=self.root, state=self.state).former_cgroup_root  # which `remove` deletes
 
-        command = [*through, "dockerd", "--config-file", str(config), "--host", self.url]
+        command = [*through, "dockerd", "--config-file", str(config), "--host", self.url, *self.flags]
         command += ["--data-root", str(self.root), "--exec-root", str(self.state), "--pidfile", str(self.state / "pid")]
         command += ["--exec-opt", "native.cgroupdriver=cgroupfs", "--cgroup-parent", str(cgroup)]
         environment = {**os.environ, **(env or {})}
@@ -41,12 +41,12 @@ class DockerEngine(Daemon):
 
 
 @contextmanager
-def docker_engine() -> Iterator[DockerEngine]:
+def docker_engine(*flags: str) -> Iterator[DockerEngine]:
     """Yield an engine that has not been started, and remove everything on exit."""
     name = os.urandom(3).hex()
     directory = TMPFS_DIR / f"shoal-{name}"
     directory.mkdir()
-    engine = DockerEngine(name, directory)
+    engine = DockerEngine(name, directory, *flags)
     try:
         engine.create_namespaces()
         yield engine

@@ -5,6 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from common.model import Node, VolumePlacement
+from tests.harness.shrink import shrink
 from tests.simulation.sequences.build_steps import BuildSteps
 from tests.simulation.sequences.checkout_steps import CheckoutSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
@@ -190,14 +191,12 @@ def run_steps(steps: Sequence[str], cluster=virtual_cluster, log: Callable[[str]
 
 def shrink_steps(steps: list[str], invariant: str) -> list[str]:
     """Return a sublist that still violates the invariant in virtual time."""
-    size = max(len(steps) // 3, 1)
-    while size:
-        for start in reversed(range(0, len(steps), size)):
-            candidate = steps[:start] + steps[start + size :]
-            try:
-                run_steps(candidate)
-            except Violation as violation:
-                if violation.invariant == invariant:
-                    steps = candidate
-        size //= 2
-    return steps
+
+    def still_fails(candidate: list[str]) -> bool:
+        try:
+            run_steps(candidate)
+        except Violation as violation:
+            return violation.invariant == invariant
+        return False
+
+    return shrink(steps, still_fails)

@@ -1,0 +1,75 @@
+"""Defines the images, and reads what their containers see. Data is represented by tokens: files with unique names."""
+
+import re
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.comparison.project import CONFIG_PATH, DATA_PATHS, IMAGE_VOLUMES
+from tests.harness.images import archive, busybox_layer, layer
+
+_REPORT_SCRIPT = f"""#!/bin/sh
+echo "image $(cat /image)"
+echo "environment $VALUE"
+for file in {CONFIG_PATH}/*; do [ ! -f $file ] || echo "files ${{file##*/}}=$(cat $file)"; done
+for path in {" ".join(DATA_PATHS)}; do for file in $path/*; do [ ! -f $file ] || echo "tokens $file"; done; done
+"""
+
+
+@dataclass
+class ContainerView:
+    image: str
+    environment: str
+    files: set[str]  # NAME=CONTENT
+    tokens: set[str]  # paths
+    root: Path = Path()
+    volumes: dict[str, str] = field(default_factory=dict)  # by target; "" for a bind mount
+
+    def describe_source(self, path: str) -> str:
+        """Return what is mounted at the path, in terms that are the same on all targets."""
+        volume = self.volumes.get(path)
+        if volume is None:
+            return "nothing"
+        if not volume or "_path." in volume:
+            return "project path"
+        return "anonymous" if re.fullmatch("[0-9a-f]{64}", volume) else volume
+
+    def find_token(self, token: str) -> tuple[str, ...]:
+        """Return the directories in which the container sees the token."""
+        return tuple(path for path in DATA_PATHS if f"{path}/{token}" in self.tokens)
+
+
+def create_image_archive(name: str) -> bytes:
+    files = layer({"image": name.encode(), "bin/report": _REPORT_SCRIPT.encode()})
+    config = {"Cmd": ["sleep", "1d"], "StopSignal": "SIGKILL", "Volumes": {path: {} for path in IMAGE_VOLUMES[name]}}
+    return archive([busybox_layer(), files], [f"localhost/{name}:latest"], config)
+
+
+def read_container(inspected: dict) -> ContainerView:
+    """Read a running container through /proc, which is much cheaper than an exec. Raises OSError if it exits."""
+    process = Path("/proc", str(inspected["State"]["Pid"]))
+    root = process / "root"
+    variables = (process / "environ").read_text().split("\0")
+    return ContainerView(
+        environment="".join(entry.removeprefix("VALUE=") for entry in variables if entry.startswith("VALUE=")),
+        files={f"{file.name}={file.read_text()}" for file in root.glob(f".{CONFIG_PATH}/*")},
+        tokens={f"{path}/{file.name}" for path in DATA_PATHS for file in root.glob(f".{path}/*")},
+        image=(root / "image").read_text(),
+        root=root,
+        volumes={mount["Destination"]: mount.get("Name", "") for mount in inspected["Mounts"]},
+    )
+
+
+def parse_report(output: str) -> ContainerView | None:
+    """Return what the `report` command saw, if it ran."""
+
+    def find_values(key: str) -> set[str]:
+        return {line.removeprefix(f"{key} ") for line in output.splitlines() if line.startswith(f"{key} ")}
+
+    if not find_values("image"):
+        return None
+    return ContainerView(
+        image="".join(find_values("image")),
+        environment="".join(find_values("environment")),
+        files=find_values("files"),
+        tokens=find_values("tokens"),
+    )

@@ -1,0 +1,204 @@
+"""The accepted differences from Docker Compose, each with its sentence in the manual.
+
+Only the last two concern data that Docker still has. In both, the user has passed -v for a volume that the files' services mount.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from tests.comparison.history import NodeHistory
+from tests.comparison.mismatches import Check
+
+
+class Difference(NamedTuple):
+    applies: Callable[[Check, NodeHistory], bool]
+    aspects: tuple[str, ...]
+    page: str  # in docs/reference
+    sentence: str
+    diverges: bool = False  # the service cannot be compared again until its next `up`
+
+
+def orphan_is_removed(check: Check, node: NodeHistory) -> bool:
+    is_removed = check.shoal == "absent" and node.command.verb == "up"
+    return is_removed and node.is_remote and node.command.is_orphan(check.service)
+
+
+def command_covers_whole_stack(check: Check, node: NodeHistory) -> bool:
+    command = node.command
+    if command.named or check.service in command.selected or not command.is_in_project(check.service):
+        return False
+    if command.verb == "down" and command.is_orphan(check.service) and not node.is_remote:
+        return False
+    results = {"down": "absent", "rm": "absent", "stop": "stopped", "start": "1 running", "restart": "1 running"}
+    return check.shoal == results.get(command.verb)
+
+
+def dependent_is_removed(check: Check, node: NodeHistory) -> bool:
+    return node.command.verb == "down" and check.shoal == "absent" and check.service in node.command.dependents
+
+
+def undeployed_service_is_an_error(check: Check, node: NodeHistory) -> bool:
+    is_undeployed = bool(node.command.named - node.before.services)
+    return node.command.verb in ("start", "restart") and is_undeployed and check.shoal == 1
+
+
+def run_keeps_deployed_dependency(check: Check, node: NodeHistory) -> bool:
+    deployed = node.command.dependencies & node.before.services
+    return node.is_remote and node.command.verb == "run" and check.service in deployed
+
+
+def files_wait_for_deploy(check: Check, node: NodeHistory) -> bool:
+    return node.is_remote and not node.has_deployed(check.service)
+
+
+def other_files_need_confirmation(check: Check, node: NodeHistory) -> bool:
+    return any(cause in str(check.shoal) for cause in ("Without compose.", "Without .env"))
+
+
+def former_mount_is_not_inherited(check: Check, node: NodeHistory) -> bool:
+    if check.aspect == "mount":
+        return check.shoal == "anonymous" and check.docker != "nothing"
+    if check.is_one_off or node.tokens[check.token].is_anonymous or not set(check.shoal) < set(check.docker):
+        return False
+    container = node.now.running[check.service][0]
+    return all(container.describe_source(path) == "anonymous" for path in set(check.docker) - set(check.shoal))
+
+
+def _sees_own_anonymous_volume(check: Check, node: NodeHistory) -> bool:
+    token = node.tokens[check.token]
+    is_in_place = check.service == token.service and check.shoal == (token.path,)
+    return token.is_anonymous and is_in_place and not check.is_one_off
+
+
+def unchanged_service_is_not_renewed(check: Check, node: NodeHistory) -> bool:
+    flags = node.command.flags
+    if "-V" not in flags or not _sees_own_anonymous_volume(check, node) or not node.was_attached(check.token):
+        return False
+    previous = node.before.running.get(check.service)
+    return previous is None or previous[0].root == node.now.running[check.service][0].root
+
+
+def detached_volume_returns(check: Check, node: NodeHistory) -> bool:
+    if not _sees_own_anonymous_volume(check, node) or node.was_attached(check.token):
+        return False
+    commands = [command for command in node.tokens[check.token].later_commands if check.service in command.selected]
+    return not any(command.verb == "down" or {"-V", "--force-recreate"} <= command.flags for command in commands)
+
+
+def removed_service_starts_empty(check: Check, node: NodeHistory) -> bool:
+    token = node.tokens[check.token]
+    if check.shoal or not token.is_anonymous or not token.has_outlived_service or node.was_attached(check.token):
+        return False
+    return any(command.verb in ("down", "rm") or "-V" in command.flags for command in token.later_commands)
+
+
+def _is_attached_to_selected_service(check: Check, node: NodeHistory) -> bool:
+    return node.tokens[check.token].service in node.command.selected and node.was_attached(check.token)
+
+
+def other_anonymous_volume_is_kept(check: Check, node: NodeHistory) -> bool:
+    is_kept = bool(check.shoal) and node.tokens[check.token].is_anonymous
+    return is_kept and not _is_attached_to_selected_service(check, node)
+
+
+def attached_volume_is_deleted(check: Check, node: NodeHistory) -> bool:
+    is_deleted = not check.shoal and node.tokens[check.token].is_anonymous
+    return is_deleted and "-v" in node.command.flags and _is_attached_to_selected_service(check, node)
+
+
+def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:
+    """Compose tried to delete the volume too, and failed only because of services that the node had removed earlier."""
+    volume = node.tokens[check.token].source
+    if check.shoal or f"Volume {volume} Removing" not in " ".join(node.docker_result.output.split()):
+        return False
+    return node.docker_now.volume_users[volume].isdisjoint(node.before.services)
+
+
+DIFFERENCES = (
+    Difference(
+        orphan_is_removed, ("state",), "stacks.md", "Services that are not in the file are removed", diverges=True
+    ),
+    Difference(
+        command_covers_whole_stack,
+        ("state",),
+        "compose-commands.md",
+        "Without names, they include inactive profiles and orphans",
+        diverges=True,
+    ),
+    Difference(
+        dependent_is_removed, ("state",), "stacks.md", "That service and those that depend on it", diverges=True
+    ),
+    Difference(
+        undeployed_service_is_an_error,
+        ("exit code",),
+        "compose-commands.md",
+        "They fail if a named service is not deployed.",
+    ),
+    Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),
+    Difference(
+        run_keeps_deployed_dependency,
+        ("image", "environment", "mount", "visible data"),
+        "compose-commands.md",
+        "Unchanged; use `shoal up SERVICE`",
+        diverges=True,
+    ),
+    Difference(
+        other_files_need_confirmation,
+        ("refusal",),
+        "stacks.md",
+        "`up` asks on a terminal, or stops a script and names the fix",
+    ),
+    Difference(
+        former_mount_is_not_inherited,
+        ("mount", "visible data"),
+        "compose-commands.md",
+        "An anonymous volume never inherits a named volume or bind mount that it replaces.",
+    ),
+    Difference(
+        unchanged_service_is_not_renewed, ("visible data",), "compose-commands.md", "`-V` skips unchanged services"
+    ),
+    Difference(
+        detached_volume_returns, ("visible data",), "stack-services.md", "each slot gets its latest volume back"
+    ),
+    Difference(
+        removed_service_starts_empty, ("visible data",), "stack-services.md", "unless `down` or `-V` intervened"
+    ),
+    Difference(
+        other_anonymous_volume_is_kept,
+        ("stored data",),
+        "stacks.md",
+        "detached volumes, and those of inactive profiles, orphans and other services",
+    ),
+    Difference(
+        attached_volume_is_deleted,
+        ("stored data",),
+        "stacks.md",
+        "Attached anonymous volumes are deleted even if the service was recreated",
+    ),
+    Difference(
+        removed_service_holds_no_volume, ("stored data",), "stacks.md", "volumes that the files' enabled services mount"
+    ),
+)
+DIFFERENCES_BY_NAME = {difference.applies.__name__: difference for difference in DIFFERENCES}
+
+
+def find_difference(check: Check, node: NodeHistory) -> str:
+    """Return the name of the difference that explains a mismatch, or ""."""
+    if check.token and check in node.accepted:
+        return node.accepted[check]
+    for name, difference in DIFFERENCES_BY_NAME.items():
+        if check.aspect in difference.aspects and difference.applies(check, node):
+            return name
+    return _find_earlier_cause(check, node)
+
+
+def _find_earlier_cause(check: Check, node: NodeHistory) -> str:
+    """Return the accepted difference of which a mismatch is a consequence, or ""."""
+    if check.aspect == "visible data":
+        is_stored_on_one_side = Check("stored data", bool(check.docker), bool(check.shoal), token=check.token)
+        if is_stored_on_one_side in node.accepted:
+            return node.accepted[is_stored_on_one_side]
+    if check.aspect == "exit code" and node.command.verb in ("start", "restart"):
+        services = node.command.selected | node.command.dependencies
+        return max((node.diverged.get(service, "") for service in services), default="")
+    return "" if check.is_one_off else node.diverged.get(check.service, "")

@@ -1,0 +1,141 @@
+"""Turns a seed into steps. To add a step, give its template a weight."""
+
+from copy import deepcopy
+from random import Random
+
+from tests.comparison.project import ANONYMOUS, BIND_SOURCE, DATA_PATHS, IMAGE_VOLUMES, TEST_FILE, Project
+
+SERVICES = ("web", "db", "api")
+VOLUMES = ("data", "data", "cache", "shared", "external")
+EDITS = {
+    "add {new_service} {image}": 3,
+    "drop {service}": 4,
+    "rename {service} {new_service}": 3,
+    "restore": 2,
+    "image {service} {image}": 6,
+    "env {service} {number}": 2,
+    "profile {service} debug": 3,
+    "profile {service}": 1,
+    "depend {service} {other_service}": 3,
+    "mount {service} {path} {source}": 8,
+    "mount {service} /conf ./conf": 2,
+    "unmount {service} {mounted_path}": 4,
+    "move-mount {service} {mounted_path} {path}": 2,
+    "rename-volume {declared_volume} {volume}": 2,
+    "drop-volume {declared_volume}": 2,
+    "override {service} {number}": 1,
+    "drop-override": 1,
+    "file .env VALUE={number}": 1,
+    "drop-file .env": 1,
+    "file conf/extra {number}": 2,
+    "drop-file conf/extra": 1,
+    "rename-file conf/extra conf/renamed": 1,
+}
+DEPLOYS = {
+    "up -d": 12,
+    "up -d {service}": 3,
+    "up -d -V": 2,
+    "up -d -V --force-recreate {service}": 1,
+    "up -d --remove-orphans": 3,
+    "up -d --force-recreate": 2,
+}
+OTHER_COMMANDS = {
+    "down": 2,
+    "down -v": 4,
+    "down --remove-orphans": 1,
+    "down -v --remove-orphans": 2,
+    "down {service}": 1,
+    "down -v {service}": 2,
+    "stop": 2,
+    "stop {service}": 3,
+    "start": 2,
+    "start {service}": 1,
+    "restart": 1,
+    "restart {service}": 1,
+    "rm -f": 1,
+    "rm -f -s {service}": 1,
+    "rm -f -s -v {service}": 1,
+    "run --rm {service} report": 4,
+}
+OPTIONS = {"": 20, "--profile debug": 4, f"-f {TEST_FILE}": 2, f"-f compose.yaml -f {TEST_FILE}": 1}
+
+
+class StepGenerator:
+    """Applies the edits to its own projects, so that most steps name something that exists."""
+
+    def __init__(self, seed: int) -> None:
+        self.steps: list[str] = []
+        self._random = Random(seed)
+        self._projects = [Project("", "shop"), Project("", "blog")]
+
+    def add_first_deploy(self) -> None:
+        self._add_edit({"mount {service} {path} {source}": 1})
+        self._add_edit(EDITS)
+        self._add_deploy()
+
+    def add_round(self) -> None:
+        if self._happens(0.1):
+            self.steps.append("switch")
+            self._projects.reverse()
+            self.add_first_deploy()
+
+        self._add_edit(EDITS)
+        if self._happens(0.7):
+            self._add_deploy()
+        while self._happens(0.5):
+            self._add_command(OTHER_COMMANDS)
+        if self._happens(0.3):
+            self._add_edit({"revert": 1})
+            self._add_deploy()
+
+    def _add_edit(self, templates: dict[str, int]) -> None:
+        """Add an edit that changes the files."""
+        project = self._projects[0]
+        for _ in range(20):
+            edit = self._choose(templates)
+            before = project.render()
+            edited = deepcopy(project)
+            edited.edit(*edit.split())
+            if edited.render() != before:
+                self._projects[0] = edited
+                self.steps.append(f"edit {edit}")
+                return
+
+    def _add_deploy(self) -> None:
+        self._add_command(DEPLOYS)
+        if self._happens(0.8):
+            self.steps.append("write")
+
+    def _add_command(self, templates: dict[str, int]) -> None:
+        words = ["compose", *self._choose(OPTIONS).split(), self._choose(templates)]
+        self.steps.append(" ".join(words))
+
+    def _happens(self, probability: float) -> bool:
+        return self._random.random() < probability
+
+    def _choose(self, templates: dict[str, int]) -> str:
+        project = self._projects[0]
+        choice = self._random.choice
+        service = choice(sorted(project.services))
+        mounted_paths = [path for path in DATA_PATHS if path in project.services[service].mounts]
+        [template] = self._random.choices(list(templates), list(templates.values()))
+        return template.format(
+            service=service,
+            other_service=choice(sorted(project.services)),
+            new_service=choice(SERVICES),
+            image=choice(list(IMAGE_VOLUMES)),
+            path=choice(DATA_PATHS),
+            mounted_path=choice(mounted_paths or DATA_PATHS),
+            source=choice((*VOLUMES, ANONYMOUS, ANONYMOUS, BIND_SOURCE)),
+            volume=choice(VOLUMES),
+            declared_volume=choice(sorted(project.volumes) or VOLUMES),
+            number=len(self.steps),
+        )
+
+
+def generate_steps(seed: int, length: int) -> list[str]:
+    generator = StepGenerator(seed)
+    generator.add_first_deploy()
+    while len(generator.steps) < length:
+        generator.add_round()
+    return generator.steps[:length]

@@ -1,0 +1,79 @@
+"""Records the facts about one node on which accepted differences depend."""
+
+from dataclasses import dataclass, field
+
+from tests.comparison.command import Command
+from tests.comparison.containers import ContainerView
+from tests.comparison.mismatches import Check
+from tests.comparison.targets import Observation, Result
+
+
+@dataclass
+class Token:
+    """Where a token was written, and what has happened since."""
+
+    service: str
+    path: str
+    source: str  # see ContainerView.describe_source
+    later_commands: list[Command] = field(default_factory=list)  # the successful ones of its project
+    has_outlived_service: bool = False  # the node removed the service while Docker kept it
+
+    @property
+    def is_anonymous(self) -> bool:
+        return self.source == "anonymous"
+
+
+@dataclass
+class NodeHistory:
+    name: str
+    tokens: dict[str, Token] = field(default_factory=dict)  # those written both on Docker and on this node
+
+    # The current step
+    command: Command = field(default_factory=Command)
+    result: Result = field(default_factory=Result)
+    docker_result: Result = field(default_factory=Result)
+    now: Observation = field(default_factory=Observation)
+    docker_now: Observation = field(default_factory=Observation)
+
+    # Earlier steps
+    before: Observation = field(default_factory=Observation)
+    last_containers: dict[str, ContainerView] = field(default_factory=dict)  # also of stopped services
+    accepted: dict[Check, str] = field(default_factory=dict)  # the difference behind each mismatch that still holds
+    diverged: dict[str, str] = field(default_factory=dict)  # the difference that affects a service until its next `up`
+
+    @property
+    def is_remote(self) -> bool:
+        return self.name == "remote"
+
+    def begin_step(self, command: Command, docker_result: Result, result: Result) -> None:
+        self.command = command
+        self.docker_result = docker_result
+        self.result = result
+        for token in self.tokens.values():
+            if result.code == 0 and command.is_in_project(token.service):
+                token.later_commands.append(command)
+        self.diverged = {service: name for service, name in self.diverged.items() if not self.has_deployed(service)}
+
+    def end_step(self, mismatches: dict[Check, str]) -> None:
+        self.before = self.now
+        self.last_containers |= {service: containers[0] for service, containers in self.now.running.items()}
+        for service in self.last_containers.keys() - self.now.services:
+            del self.last_containers[service]
+        for service in self.diverged.keys() - self.now.services - self.docker_now.services:
+            del self.diverged[service]
+        for token in self.tokens.values():
+            token.has_outlived_service |= token.service in self.docker_now.services - self.now.services
+
+        running = self.now.running.keys() & self.docker_now.running.keys()
+        hidden = self.docker_now.services - running
+        self.accepted = {check: name for check, name in self.accepted.items() if check.service in hidden} | mismatches
+
+    def has_deployed(self, service: str) -> bool:
+        """Return whether this step is a successful `up` that includes the service."""
+        command = self.command
+        return command.verb == "up" and self.result.code == 0 and service in command.selected | command.dependencies
+
+    def was_attached(self, token: str) -> bool:
+        """Return whether the service that wrote the token still had it before this step."""
+        container = self.last_containers.get(self.tokens[token].service)
+        return container is not None and bool(container.find_token(token))

@@ -1,0 +1,57 @@
+"""Compares what a node shows after a step with what Docker shows."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import PurePath
+
+from tests.comparison.containers import ContainerView, parse_report
+from tests.comparison.project import DATA_PATHS
+from tests.comparison.targets import Observation, Result
+
+
+@dataclass(frozen=True)
+class Check:
+    """One compared value. It is a mismatch if `docker` and `shoal` differ."""
+
+    aspect: str
+    docker: object
+    shoal: object
+    service: str = ""
+    token: str = ""
+    is_one_off: bool = False
+
+    def __str__(self) -> str:
+        subject = " ".join(filter(None, (self.aspect, self.service, self.token)))
+        return f"{subject}: {self.docker!r} with Docker, {self.shoal!r} with Shoal"
+
+
+def compare_results(docker: Result, shoal: Result, service: str) -> Iterator[Check]:
+    yield Check("exit code", docker.code, shoal.code)
+    if shoal.refusal:
+        yield Check("refusal", "", shoal.refusal)
+    expected = parse_report(docker.output)
+    actual = parse_report(shoal.output)
+    if expected and actual:
+        yield from _compare_containers(expected, actual, service=service, is_one_off=True)
+    elif expected and shoal.code == 0:
+        yield Check("output", docker.output, shoal.output, service)
+
+
+def compare_observations(docker: Observation, shoal: Observation) -> Iterator[Check]:
+    for token in sorted(docker.stored_tokens | shoal.stored_tokens):
+        yield Check("stored data", token in docker.stored_tokens, token in shoal.stored_tokens, token=token)
+    for service in sorted({*docker.services, *shoal.services, *shoal.running}):
+        yield Check("state", docker.describe_state(service), shoal.describe_state(service), service)
+        for expected, actual in zip(docker.running.get(service, ()), shoal.running.get(service, ()), strict=False):
+            yield from _compare_containers(expected, actual, service=service)
+            for path in DATA_PATHS:
+                yield Check("mount", expected.describe_source(path), actual.describe_source(path), service)
+
+
+def _compare_containers(docker: ContainerView, shoal: ContainerView, **subject) -> Iterator[Check]:
+    yield Check("image", docker.image, shoal.image, **subject)
+    yield Check("environment", docker.environment, shoal.environment, **subject)
+    if docker.files or shoal.files:
+        yield Check("files", tuple(sorted(docker.files)), tuple(sorted(shoal.files)), **subject)
+    for token in sorted({PurePath(path).name for path in docker.tokens | shoal.tokens}):
+        yield Check("visible data", docker.find_token(token), shoal.find_token(token), token=token, **subject)

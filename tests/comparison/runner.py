@@ -1,0 +1,201 @@
+"""Performs the steps of a sequence on all targets, and compares each node with Docker after every step."""
+
+import os
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from functools import partial
+
+from examples.lab.processes import load_factor
+from tests.comparison.command import Command, parse_command
+from tests.comparison.differences import DIFFERENCES_BY_NAME, find_difference
+from tests.comparison.history import NodeHistory, Token
+from tests.comparison.mismatches import Check, compare_observations, compare_results
+from tests.comparison.project import DATA_PATHS, Project
+from tests.comparison.targets import Observation, Result, Target
+from tests.harness.shrink import shrink
+from tests.harness.wait import until
+
+SETTLE_TIMEOUT = 3  # seconds for a node to finish in the background, on an idle machine
+
+
+class MismatchError(Exception):
+    def __init__(self, node: NodeHistory, checks: list[Check]) -> None:
+        self.kind = f"{node.name}: {checks[0].aspect}"
+        lines = [f"the {node.name} node differs", *map(str, checks)]
+        lines += [f"docker| {line}" for line in node.docker_result.output.splitlines()]
+        lines += [f"shoal | {line}" for line in node.result.output.splitlines()]
+        super().__init__("\n  ".join(lines))
+
+
+@dataclass
+class Outcome:
+    performed: list[str] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+    error: MismatchError | None = None
+
+    def describe_failure(self) -> str:
+        return f"{self.error}\n  --replay '{'; '.join(self.performed)}'"
+
+
+class SequenceRunner:
+    """A step's first word selects a `do_` method."""
+
+    def __init__(self, targets: Sequence[Target], counts: Counter[str], log: Callable[[str], None]) -> None:
+        self._targets = targets
+        self._docker = targets[0]
+        self._nodes = {target: NodeHistory(target.name) for target in targets[1:]}
+        self._counts = counts
+        self._log = log
+        self._prefix = f"s{os.urandom(3).hex()}"
+        self._projects = [Project(self._prefix, "shop"), Project(self._prefix, "blog")]  # the first is selected
+        self._expected = Observation()
+        self._volumes = {target: {f"{self._prefix}-external"} for target in targets}
+        self._step_number = 0
+
+    def set_up(self) -> None:
+        for target in self._targets:
+            target.engine.call_api("/volumes/create", "POST", body={"Name": f"{self._prefix}-external"})
+        for project in self._projects:
+            self._check_out(project, {})
+
+    def clean_up(self) -> None:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda target: target.clean_up(self._prefix, self._volumes[target]), self._targets))
+
+    def run_step(self, step: str) -> None:
+        self._log(step)
+        self._step_number += 1
+        for node in self._nodes.values():
+            node.begin_step(Command(), Result(), Result())
+        name, *arguments = step.split()
+        getattr(self, f"do_{name}")(*arguments)
+
+        self._expected = self._observe(self._docker)
+        for target, node in self._nodes.items():
+            self._compare(target, node)
+
+    def do_switch(self) -> None:
+        self._counts["step: switch"] += 1
+        self._projects.reverse()
+
+    def do_edit(self, name: str, *arguments: str) -> None:
+        self._counts[f"step: edit {name}"] += 1
+        project = self._projects[0]
+        before = project.render()
+        project.edit(name, *arguments)
+        self._check_out(project, before)
+
+    def _check_out(self, project: Project, before: dict[str, str]) -> None:
+        files = project.render()
+        for target in self._targets:
+            directory = target.checkouts / project.name
+            for name in before.keys() - files.keys():
+                (directory / name).unlink()
+            for name, content in files.items() - before.items():
+                (directory / name).parent.mkdir(parents=True, exist_ok=True)
+                (directory / name).write_text(content)
+
+    def do_write(self) -> None:
+        """Write a new token to each data mount of each running service."""
+        self._counts["step: write"] += 1
+        for service, [container] in self._expected.running.items():
+            for path in container.volumes.keys() & DATA_PATHS:
+                name = f"{service}.{path[1:]}.{self._step_number}"
+                (container.root / path[1:] / name).write_text(name)
+                for node in self._nodes.values():
+                    _write_token(node, name, Token(service, path, container.describe_source(path)))
+
+    def do_compose(self, *arguments: str) -> None:
+        command = parse_command(self._projects[0], arguments)
+        self._counts[f"step: compose {command.describe_kind()}"] += 1
+        with ThreadPoolExecutor() as pool:
+            expected, *results = pool.map(partial(self._run_command, arguments), self._targets)
+        for node, result in zip(self._nodes.values(), results, strict=True):
+            node.begin_step(command, expected, result)
+
+    def _run_command(self, arguments: Sequence[str], target: Target) -> Result:
+        result = target.run(self._projects[0].name, arguments)
+        if result.code and "--yes" in result.output:
+            refusal = result.output
+            result = target.run(self._projects[0].name, [*arguments, "--yes"])
+            result.refusal = refusal
+        for line in [*result.output.splitlines(), f"exit code {result.code}"]:
+            self._log(f"  {target.name:11}| {line}")
+        return result
+
+    def _observe(self, target: Target) -> Observation:
+        observation = until(lambda: target.observe(self._prefix), f"{target.name} can be observed", every=0.2)
+        self._volumes[target].update(filter(None, observation.volume_users))
+        return observation
+
+    def _compare(self, target: Target, node: NodeHistory) -> None:
+        start = time.monotonic()
+        node.docker_now = self._expected
+        while True:
+            node.now = self._observe(target)
+            checks = self._list_checks(node)
+            mismatches = {check: find_difference(check, node) for check in checks if check.docker != check.shoal}
+            unexplained = [check for check, difference in mismatches.items() if not difference]
+            if not unexplained:
+                break
+            if time.monotonic() - start > SETTLE_TIMEOUT * load_factor():
+                raise MismatchError(node, unexplained)
+            time.sleep(0.5)
+
+        self._counts.update(f"compared: {check.aspect}" for check in checks)
+        self._counts.update({f"accepted: {name}" for check, name in mismatches.items() if check not in node.accepted})
+        node.diverged |= {
+            check.service: name for check, name in mismatches.items() if DIFFERENCES_BY_NAME[name].diverges
+        }
+        node.end_step(mismatches)
+
+    def _list_checks(self, node: NodeHistory) -> list[Check]:
+        checks = list(compare_observations(node.docker_now, node.now))
+        if node.command.verb:
+            checks += compare_results(node.docker_result, node.result, min(node.command.named, default=""))
+        return [check for check in checks if not check.token or check.token in node.tokens]
+
+
+def _write_token(node: NodeHistory, name: str, token: Token) -> None:
+    """Repeat a write on a node, unless an accepted difference has given the service another mount there."""
+    for container in node.before.running.get(token.service, ()):
+        if container.describe_source(token.path) == token.source:
+            (container.root / token.path[1:] / name).write_text(name)
+            node.tokens[name] = token
+
+
+def split_steps(text: str) -> list[str]:
+    return [step.strip() for step in text.split(";")]
+
+
+def run_steps(targets: Sequence[Target], steps: Sequence[str], log: Callable[[str], None] = lambda _: None) -> Outcome:
+    """Run the steps on new projects, up to the first mismatch that is not accepted."""
+    outcome = Outcome()
+    runner = SequenceRunner(targets, outcome.counts, log)
+    runner.set_up()
+    try:
+        for step in steps:
+            outcome.performed.append(step)
+            runner.run_step(step)
+    except MismatchError as error:
+        outcome.error = error
+    runner.clean_up()
+    return outcome
+
+
+def shrink_failure(targets: Sequence[Target], outcome: Outcome) -> Outcome:
+    """Return the outcome of a sublist of the steps that fails in the same way."""
+    failures = [outcome]
+
+    def still_fails(steps: list[str]) -> bool:
+        attempt = run_steps(targets, steps)
+        if attempt.error is None or attempt.error.kind != outcome.error.kind:
+            return False
+        failures.append(attempt)
+        return True
+
+    shrink(outcome.performed, still_fails)
+    return failures[-1]

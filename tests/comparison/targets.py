@@ -1,0 +1,177 @@
+"""Starts the daemons, runs commands on them and observes them. Sequences share the daemons, and use distinct name prefixes."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.comparison.containers import ContainerView, create_image_archive, read_container
+from tests.comparison.project import IMAGE_VOLUMES
+from tests.harness import warm
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.docker_engine import docker_engine
+from tests.harness.laptop import DEVELOPMENT_FLAGS
+from tests.harness.release import install_release
+
+COMMAND_TIMEOUT = 180
+
+
+@dataclass
+class Result:
+    code: int = 0
+    output: str = ""
+    refusal: str = ""  # the output of a first attempt, which asked for --yes
+
+
+@dataclass
+class Observation:
+    """The state of a sequence's projects on one target. Services are named PROJECT_SERVICE."""
+
+    services: set[str] = field(default_factory=set)
+    running: dict[str, list[ContainerView]] = field(default_factory=dict)
+    stored_tokens: set[str] = field(default_factory=set)
+    volume_users: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+
+    def describe_state(self, service: str) -> str:
+        if service in self.running:
+            return f"{len(self.running[service])} running"
+        return "stopped" if service in self.services else "absent"
+
+
+class Target:
+    """A daemon, the command that deploys to it, and a checkout of each project."""
+
+    def __init__(self, name: str, engine: Daemon, *command: str) -> None:
+        self.name = name
+        self.engine = engine
+        self.checkouts = engine.directory / "checkouts"
+        self.checkouts.mkdir()
+        self._command = command
+
+    def start(self) -> None:
+        self._start_daemon()
+        for image in IMAGE_VOLUMES:
+            path = self.engine.directory / "image.tar"
+            path.write_bytes(create_image_archive(image))
+            self.engine.docker("load", "-i", str(path))
+
+    def _start_daemon(self) -> None:
+        self.engine.start(env={"GOMAXPROCS": "1"})
+
+    def run(self, project: str, arguments: Sequence[str]) -> Result:
+        environment = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(self.checkouts / f"{project}-home"),
+            "DOCKER_HOST": self.engine.url,
+            "GOMAXPROCS": "1",
+            "GOGC": "off",
+        }
+        with warm.Popen(
+            self.engine.inside(*self._command, *arguments),
+            cwd=self.checkouts / project,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process:
+            try:
+                outputs = process.communicate(timeout=COMMAND_TIMEOUT)
+            except subprocess.TimeoutExpired:
+                process.kill()
+                outputs = process.communicate()
+        return Result(process.returncode, "".join(outputs))
+
+    def observe(self, prefix: str) -> Observation | None:
+        """Return the current state, or None if a container exited while it was read."""
+        observation = Observation(services=self._list_services(prefix))
+        for container in self._list("/containers/json", prefix, all="1"):
+            for mount in container["Mounts"]:
+                observation.volume_users[mount.get("Name", "")].add(_service_name(container))
+            if container["State"] != "running":
+                continue
+            try:
+                view = read_container(self.engine.call_api(f"/containers/{container['Id']}/json"))
+            except (OSError, AssertionError):
+                return None
+            observation.running.setdefault(_service_name(container), []).append(view)
+
+        for directory in (self.engine.root / "volumes", *self.checkouts.glob(f"{prefix}-*/uploads")):
+            for _, _, names in os.walk(directory):
+                observation.stored_tokens.update(name for name in names if name.startswith(f"{prefix}-"))
+        return observation
+
+    def _list(self, path: str, prefix: str, **query: str) -> list[dict]:
+        return self.engine.call_api(path, filters={"name": [prefix]}, **query)
+
+    def _list_services(self, prefix: str) -> set[str]:
+        return set(map(_service_name, self._list("/containers/json", prefix, all="1")))
+
+    def clean_up(self, prefix: str, volumes: set[str]) -> None:
+        """Remove enough of a sequence to keep a long run fast."""
+        self._remove_services(prefix)
+        for network in self._list("/networks", prefix):
+            self.engine.status(f"/networks/{network['Id']}", "DELETE")
+        for volume in volumes:
+            self.engine.status(f"/volumes/{volume}", "DELETE")
+        for directory in self.checkouts.glob(f"{prefix}-*"):
+            shutil.rmtree(directory)
+
+    def _remove_services(self, prefix: str) -> None:
+        self.engine.remove_containers(*(each["Id"] for each in self._list("/containers/json", prefix, all="1")))
+
+
+def _service_name(container: dict) -> str:
+    labels = container["Labels"]
+    return f"{labels['com.docker.compose.project']}_{labels['com.docker.compose.service']}"
+
+
+class ShoalTarget(Target):
+    """Runs the checkout's code from the fork server, or the release in `source`."""
+
+    def __init__(self, name: str, engine: Daemon, source: Path | None) -> None:
+        select_source = []
+        self._wrapper = []
+        if source:
+            select_source = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={source}"]
+            self._wrapper = ["env", f"--chdir={source}", *select_source]
+        super().__init__(name, engine, *select_source, sys.executable, "-m", "shoal", "-H", engine.url, "compose")
+
+    def hide_checkouts(self) -> None:
+        script = f'mount -t tmpfs -o ro hidden {self.checkouts}; exec "$@"'
+        self._wrapper += ["unshare", "--mount", "--propagation", "slave", "sh", "-ec", script, "sh"]
+
+    def _start_daemon(self) -> None:
+        self.engine.start(through=self._wrapper)
+        if not self.engine.call_api("/info")["Swarm"]["NodeID"]:
+            self.engine.docker("swarm", "init", "--advertise-addr", self.engine.address)
+
+    def _list_services(self, prefix: str) -> set[str]:
+        return {service["Spec"]["Name"] for service in self._list("/services", prefix)}
+
+    def _remove_services(self, prefix: str) -> None:
+        for project in {name.partition("_")[0] for name in self._list_services(prefix)}:
+            self.run(project, ["--profile", "*", "down", "--remove-orphans"])
+
+
+@contextmanager
+def start_targets(compose: Path, release: str = "") -> Iterator[list[Target]]:
+    """Yield Compose on Docker Engine, and then the nodes to compare with it. `release` is a commit for them to run."""
+    subprocess.run([REPO / "packaging/peer"], check=True)
+    source = install_release(release) / "source" if release else None
+    with ExitStack() as stack:
+        docker = Target("docker", stack.enter_context(docker_engine("--iptables=false")), str(compose))
+        development = ShoalTarget("development", stack.enter_context(daemon(*DEVELOPMENT_FLAGS, start=False)), source)
+        remote = ShoalTarget("remote", stack.enter_context(daemon("--registry", "localhost:5000", start=False)), source)
+        remote.hide_checkouts()
+
+        targets = [docker, development, remote]
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Target.start, targets))
+        yield targets

@@ -1,0 +1,33 @@
+"""Runs a few fixed seeds with Debian's Docker Compose. `make test-compose` runs fresh ones with the newest."""
+
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+
+from tests.comparison.differences import DIFFERENCES_BY_NAME
+from tests.comparison.generate import generate_steps
+from tests.comparison.regressions import DATA_LOSSES
+from tests.comparison.runner import run_steps, split_steps
+from tests.comparison.targets import start_targets
+from tests.harness.daemon import REPO
+from tests.harness.plugins import PLUGINS
+
+SEEDS = (3, 5, 7)
+LENGTH = 20
+
+
+@pytest.mark.parametrize("name", DIFFERENCES_BY_NAME)
+def test_accepted_difference_is_in_the_manual(name: str) -> None:
+    difference = DIFFERENCES_BY_NAME[name]
+    assert difference.sentence in (REPO / "docs/reference" / difference.page).read_text()
+
+
+def test_sequences_match_compose_on_docker() -> None:
+    sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
+    with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
+        outcomes = list(pool.map(partial(run_steps, targets), sequences))
+
+    failures = [outcome.describe_failure() for outcome in outcomes if outcome.error]
+    assert not failures, "\n".join(failures)
+    assert all(outcome.counts["compared: visible data"] for outcome in outcomes)
