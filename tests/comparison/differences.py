@@ -92,18 +92,14 @@ def removed_service_starts_empty(check: Check, node: NodeHistory) -> bool:
     return any(command.verb in ("down", "rm") or "-V" in command.flags for command in token.later_commands)
 
 
-def _is_attached_to_selected_service(check: Check, node: NodeHistory) -> bool:
-    return node.tokens[check.token].service in node.command.selected and node.was_attached(check.token)
-
-
 def other_anonymous_volume_is_kept(check: Check, node: NodeHistory) -> bool:
-    is_kept = bool(check.shoal) and node.tokens[check.token].is_anonymous
-    return is_kept and not _is_attached_to_selected_service(check, node)
+    token = node.tokens[check.token]
+    return bool(check.shoal) and token.is_anonymous and not token.is_discarded
 
 
 def attached_volume_is_deleted(check: Check, node: NodeHistory) -> bool:
-    is_deleted = not check.shoal and node.tokens[check.token].is_anonymous
-    return is_deleted and "-v" in node.command.flags and _is_attached_to_selected_service(check, node)
+    token = node.tokens[check.token]
+    return not check.shoal and token.is_anonymous and token.is_discarded
 
 
 def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:

@@ -16,6 +16,7 @@ class Token:
     path: str
     source: str  # see ContainerView.describe_source
     later_commands: list[Command] = field(default_factory=list)  # the successful ones of its project
+    is_discarded: bool = False  # its service was removed with -v while it had the token
     has_outlived_service: bool = False  # the node removed the service while Docker kept it
 
     @property
@@ -49,9 +50,12 @@ class NodeHistory:
         self.command = command
         self.docker_result = docker_result
         self.result = result
-        for token in self.tokens.values():
+        for name, token in self.tokens.items():
             if result.code == 0 and command.is_in_project(token.service):
                 token.later_commands.append(command)
+                token.is_discarded |= (
+                    "-v" in command.flags and token.service in command.selected and self.was_attached(name)
+                )
         self.diverged = {service: name for service, name in self.diverged.items() if not self.has_deployed(service)}
 
     def end_step(self, mismatches: dict[Check, str]) -> None:

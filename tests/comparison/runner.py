@@ -17,8 +17,11 @@ from tests.comparison.project import DATA_PATHS, Project
 from tests.comparison.targets import Observation, Result, Target
 from tests.harness.shrink import shrink
 from tests.harness.wait import until
+from worker.agent.volume_removal import RETRY_DELAY
 
-SETTLE_TIMEOUT = 3  # seconds for a node to finish in the background, on an idle machine
+# Nodes delete anonymous volumes after the command has returned. There is no event to wait for if they rightly delete nothing.
+DELETION_WINDOW = 2 * RETRY_DELAY
+SETTLE_TIMEOUT = 5  # seconds for a node to finish in the background, on an idle machine
 
 
 class MismatchError(Exception):
@@ -115,6 +118,8 @@ class SequenceRunner:
             expected, *results = pool.map(partial(self._run_command, arguments), self._targets)
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
+        if "-v" in command.flags:
+            time.sleep(DELETION_WINDOW)
 
     def _run_command(self, arguments: Sequence[str], target: Target) -> Result:
         result = target.run(self._projects[0].name, arguments)
