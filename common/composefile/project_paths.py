@@ -36,6 +36,7 @@ class ProjectPaths(NamedTuple):
     writable: list[str]
     settings: dict[str, dict[str, Any]]
     unused_moves: dict[str, dict[str, Any]] = {}
+    inactive_services: frozenset[str] = frozenset()
 
     def describe_unused_moves(self) -> list[str]:
         return [
@@ -60,7 +61,8 @@ def find_project_paths(compose: MergedComposeFiles) -> ProjectPaths:
     settings = _parse_settings(compose, by_source)
     used = {path: options for path, options in settings.items() if _overlaps(path, by_source.values())}
     unused = {path: options for path, options in settings.items() if path not in used}
-    return ProjectPaths(by_source, sorted(writable), used, unused)
+    inactive = frozenset(compose.declared_services).difference(compose["services"])
+    return ProjectPaths(by_source, sorted(writable), used, unused, inactive)
 
 
 def list_host_mounts(service: dict[str, Any], compose: MergedComposeFiles) -> Iterator[tuple[str, bool]]:

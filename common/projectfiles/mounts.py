@@ -163,14 +163,16 @@ class _MountPlanner:
             return is_unwritten(fetch_usage(self._generations.check, self._volume_name("."), path))
 
         others = {*writable} - unplaced
-        return unplaced | find_separable_paths(others, self._deployed, self._unchanged_services(), is_unwritten_in_root)
+        return unplaced | find_separable_paths(
+            others, self._paths.settings, self._deployed, self._unchanged_services(), is_unwritten_in_root
+        )
 
     def _unchanged_services(self) -> set[str]:
-        """Return the deployed services that a partial deploy or a one-off command leaves as they are."""
+        """Return the services whose deployed mounts this command leaves as they are."""
         deployed = set(self._deployed.project.get("services", {}))
         if self._keeps_deployed_files:
             return deployed
-        return deployed.difference(self._selected or deployed)
+        return deployed.difference(self._selected or deployed) | self._paths.inactive_services
 
     def _unplaced_paths(self, writable: Collection[str]) -> set[str]:
         """Add the config files of a mounted project, because their unchanged copies may have been pruned after `shoal down`."""

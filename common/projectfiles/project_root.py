@@ -19,6 +19,7 @@ from common.projectfiles.parent_mounts import is_parent_directory
 
 def find_separable_paths(
     writable: Collection[str],
+    configured: Collection[str],
     deployed: DeployedPaths,
     unchanged_services: Collection[str],
     is_unwritten: Callable[[str], bool],
@@ -26,7 +27,7 @@ def find_separable_paths(
     """Return the new paths that stay out of the existing volume of `.`. Blocking.
 
     A path must share that volume if a service would continue to see it there: through a mount of `..`, or because it is one of the
-    `unchanged_services`, which keep their deployed mounts.
+    `unchanged_services`, which keep their deployed mounts. Those do not hold back a `configured` path, whose settings need a volume.
     """
     mounts = [*_list_root_mounts(deployed)]
     deployed_paths = {path for _, path in mounts}
@@ -34,13 +35,15 @@ def find_separable_paths(
         return set()
     deployed_paths.update(mount.subpath or "." for mount in deployed.former_mounts if mount.root == ".")
 
-    shared = {path for service, path in mounts if service in unchanged_services}
+    unchanged = {path for service, path in mounts if service in unchanged_services}
+    shared: set[str] = set()
     separable = set()
     for path in sorted(writable):
         if path == "." or nearest_ancestor(path, deployed.volumes) != ".":
             continue
         is_deployed = any(path_below(path, other) is not None for other in deployed_paths)
-        if is_deployed or nearest_ancestor(path, shared) or not is_unwritten(path):
+        has_outer_user = path not in configured and nearest_ancestor(path, shared | unchanged)
+        if is_deployed or has_outer_user or not is_unwritten(path):
             shared.add(path)
         else:
             separable.add(path)

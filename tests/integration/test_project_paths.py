@@ -136,6 +136,10 @@ def test_new_path_inside_the_project_gets_a_volume_with_the_old_tasks_last_write
     assert project.exec("db", "cat /data/log; echo row >/data/row") == "late"
     assert project.exec("app", "cat /app/data/log /app/data/row") == "late\nrow"
 
+    project.shoal("stack", "rollback", "--to", "1", project.name)
+    wait_until_settled(project)
+    assert project.exec("app", "cat /app/data/row") == "row"
+
 
 def test_data_survives_deploys_from_any_checkout(project: Project):
     project.write(

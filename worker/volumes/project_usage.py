@@ -7,7 +7,7 @@ from pathlib import Path
 
 from common.limits import MAX_PROJECT_PATH_FILES, MAX_PROJECT_PATH_SIZE
 from common.project_paths import CONTENT_NAME, path_below
-from common.projectfiles.listing import DIRECTORY, Listing
+from common.projectfiles.listing import DIRECTORY, SYMLINK, Listing
 from common.projectfiles.merge import DeliveredFiles
 from common.projectfiles.tracking import GitStatus
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, WRITTEN
@@ -39,6 +39,8 @@ def _compare_with_record(root: int, top: str) -> str:
     }
     is_reliable = record.is_complete and delivered.keys().isdisjoint(record.files.unverified)
     if not is_reliable or sum(entry.size for entry in delivered.values()) > MAX_PROJECT_PATH_SIZE:
+        return UNKNOWN
+    if top in delivered and delivered[top].kind == SYMLINK:  # writes go to its target
         return UNKNOWN
 
     if _has_other_files(root, top, delivered):

@@ -2,9 +2,11 @@
 
 import pytest
 
+from common.projectfiles.usage import is_unwritten
 from tests.harness.project_volume import ProjectVolume, write_files
 from worker.volumes import project_content, project_split
 from worker.volumes.project_split import PathSplit, begin_split, copy_split_files
+from worker.volumes.project_usage import inspect_usage
 
 NAME = "shop_path.data"
 
@@ -76,3 +78,10 @@ def test_links_are_copied_but_not_followed(root, data, tmp_path):
     start_task(root, data)
     assert (data.content / "link").readlink() == outside
     assert not any(outside.iterdir())
+
+
+def test_a_path_that_is_a_link_may_have_data_elsewhere(root):
+    (root.checkout / "data").symlink_to("storage")
+    root.up()
+    write_files(root.content, {"storage/upload": "1"})
+    assert not is_unwritten(inspect_usage(root.root, "data"))
