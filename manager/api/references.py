@@ -14,7 +14,7 @@ from common.model import Node, Service, Stack
 from common.protocol import references
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.responses.cluster import ReferenceJson
-from common.specs.volume_inheritance import can_inherit
+from common.volume_inheritance import can_inherit
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object
 from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from common.compose.service_names import compose_service_key
 from common.model import ContainerSpec, Node, Service, Task
 from common.model.slot_pin import AnonymousVolume
-from common.specs.volume_inheritance import can_inherit
+from common.volume_inheritance import can_inherit
 from manager.stacks.plan import format_service_note
 from manager.stacks.renames import stack_services_by_id
 from manager.state.lookup import node_name

@@ -8,7 +8,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, Volume
 from common.model.slot_pin import AnonymousVolume
 from common.project_paths import display_path, project_volume_name
-from common.specs.volume_inheritance import can_inherit
+from common.volume_inheritance import can_inherit
 from common.volume_retention import VolumeScope, deletes_attached_volumes, describe_kept_named_volumes
 from manager.stacks.path_histories import find_path_histories
 from manager.stacks.volume_removal import (

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, Stack
 from common.model.stack import RemovedService
-from common.specs.volume_inheritance import inheritable_versions
+from common.volume_inheritance import inheritable_versions
 from manager.stacks.renames import stack_services_by_id
 from manager.stacks.revisions import find_stack
 from manager.store.base import Change, PutObject, StoreView

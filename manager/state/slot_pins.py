@@ -39,7 +39,7 @@ from common.specs.bind_mounts import (
     writable_host_paths,
 )
 from common.specs.official_images import pinned_official_image
-from common.specs.volume_inheritance import can_inherit, inheritable_versions
+from common.volume_inheritance import can_inherit, inheritable_versions
 from manager.state.lookup import node_name
 from manager.state.slot_volumes import find_slot_placements, find_volume_heir
 from manager.state.specs import host_mode_ports, is_replaced_version, task_spec

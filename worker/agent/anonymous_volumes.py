@@ -14,7 +14,7 @@ from common.compose.names import STACK_LABEL
 from common.errors import NotFound
 from common.model import Task, TaskState, VolumePlacement
 from common.protocol.wire import Assignments
-from common.specs.volume_inheritance import can_inherit, renewed_version
+from common.volume_inheritance import can_inherit, renewed_version
 from common.volume_retention import keeps_anonymous_volumes
 from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.slot_hostname import derive_slot_hostname
