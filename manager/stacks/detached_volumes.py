@@ -64,6 +64,10 @@ def find_detachments(
                 yield Detachment(key, volume, cause)
 
 
+def has_empty_volumes(detachments: Iterable[Detachment]) -> bool:
+    return any(not detachment.volume.report.has_data for detachment in detachments)
+
+
 def describe_detached_data(detachments: Iterable[Detachment]) -> Iterator[str]:
     by_service: dict[str, list[Detachment]] = {}
     for detachment in detachments:

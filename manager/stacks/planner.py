@@ -19,7 +19,7 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
-from manager.stacks.detached_volumes import describe_detached_data, find_detachments
+from manager.stacks.detached_volumes import describe_detached_data, find_detachments, has_empty_volumes
 from manager.stacks.failover_blockers import find_blocked_services
 from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
@@ -149,11 +149,10 @@ def plan_deploy(
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)
         planner.changes = with_path_histories(view, name, revised.current_revision.project, planner.changes)
-    changed = any(step.action != "keep" or step.restarts for step in planner.steps)
+    changed = _has_effect(planner.steps)
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
-    detaches_empty_volumes = any(not each.volume.report.has_data for each in detachments)
-    return PlannedDeploy(plan, planner.changes, detaches_empty_volumes)
+    return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments))
 
 
 def _describe_blocked_failovers(planned: StoreView, stack: Stack, prepared: PreparedDeployment) -> dict[str, str]:
@@ -161,6 +160,10 @@ def _describe_blocked_failovers(planned: StoreView, stack: Stack, prepared: Prep
     project = stack.current_revision.project
     blocked = find_blocked_services(planned, prepared.name, project, prepared.deployment.image_volumes)
     return {service.key: service.to_note() for service in blocked if service.key in prepared.services}
+
+
+def _has_effect(steps: Iterable[DeployPlanStep]) -> bool:
+    return any(step.action != "keep" or step.restarts for step in steps)
 
 
 def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment, vault: Vault, note: str) -> Stack:
