@@ -112,8 +112,8 @@ def find_attached_slots(view: StoreView, service: Service) -> set[str]:
     return slots - (outdated - updated)
 
 
-def _volume_settings(template: TaskSpec) -> object:
-    container = template.container_spec
+def _volume_settings(template: TaskSpec | None) -> object:
+    container = template.container_spec if template else None
     return container and (container.image, [(mount.type, mount.source, mount.target) for mount in container.mounts])
 
 
