@@ -52,7 +52,7 @@ def _find_later_mounts(target: Sections, current: Sections) -> dict[str, Mount]:
     """Return a mount of each volume that only the current revision has, by path."""
     known = target.get("volumes", {})
     mounts = (mount for _, mount in _list_data_mounts(current) if mount["source"] not in known)
-    return {mount.get(MOVED_TO_KEY, mount[PATH_KEY]): mount for mount in mounts}
+    return {str(mount.get(MOVED_TO_KEY, mount[PATH_KEY])): mount for mount in mounts}
 
 
 def _list_data_mounts(project: Sections) -> Iterator[tuple[str, Mount]]:

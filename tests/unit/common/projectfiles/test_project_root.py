@@ -5,7 +5,7 @@ import pytest
 from common.projectfiles.deployed import DeployedPaths, data_mounts
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, USAGE_FIELD, WRITTEN
 from manager.stacks.rollback_paths import include_later_volumes
-from tests.unit.common.projectfiles.test_project_path_plan import after, checkout, mounts_of, plan, sent
+from tests.harness.path_plans import after, checkout, mounts_of, plan, sent
 
 APP = {"app": [".:/app"]}
 DB = {"db": ["./data:/data"]}

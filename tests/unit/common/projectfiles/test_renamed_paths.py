@@ -10,7 +10,7 @@ from common.compose.project import translate_project
 from common.composefile.normalize import normalize_project
 from common.projectfiles.deployed import DeployedPaths, data_mounts
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, WRITTEN
-from tests.unit.common.projectfiles.test_project_path_plan import after, checkout, load, mounts_of, plan
+from tests.harness.path_plans import after, checkout, load, mounts_of, plan
 
 DATABASE = {"db": ["./postgres:/data"]}
 MOVE = "x-shoal: {paths: {./pg: {moved_from: ./postgres}}}"
