@@ -74,6 +74,14 @@ async def test_kill_in_a_paused_container_finishes_after_the_pause(harness: Runt
     assert list_commands(init) == [b"sleep 1000"]
 
 
+async def test_kill_includes_a_process_whose_parent_has_exited(harness: RuntimeHarness) -> None:
+    init = await harness.run("c", "sleep", "1000")
+    process = await start_script(harness, init, "(sleep 999 &); sleep 999")
+    process.kill()
+    await assert_terminated(process, signal.SIGKILL)
+    await eventually(lambda: b"sleep 999" not in list_commands(init), timeout=120)
+
+
 async def test_hangup_spares_a_process_that_ignores_it(harness: RuntimeHarness) -> None:
     init = await harness.run("c", "sleep", "1000")
     process = await start_script(harness, init, "(trap '' HUP; sleep 999) >/dev/null 2>&1 & sleep 999; true")
@@ -82,13 +90,14 @@ async def test_hangup_spares_a_process_that_ignores_it(harness: RuntimeHarness) 
     assert list_commands(init) == [b"sleep 1000", b"sleep 999"]
 
 
-async def test_hangup_ends_an_interactive_shell_and_its_job(harness: RuntimeHarness) -> None:
+@pytest.mark.parametrize("command", [b"sleep 999", b"sh -ic 'sleep 999; true'"])
+async def test_hangup_ends_a_shell_and_only_its_foreground_job(harness: RuntimeHarness, command: bytes) -> None:
     init = await harness.run("c", "sleep", "1000")
     process = await harness.runtime.exec("c", harness.exec_spec("e", "sh", tty=True, stdin=True))
-    await process.streams.write(b"sleep 999\n")
-    await eventually(lambda: b"sleep 999" in list_commands(init), timeout=120)
+    await process.streams.write(b"sleep 998 & " + command + b"\n")
+    await eventually(lambda: {b"sleep 998", b"sleep 999"} <= {*list_commands(init)}, timeout=120)
 
     process.hang_up()
     await process.wait()
     process.streams.close()
-    assert list_commands(init) == [b"sleep 1000"]
+    assert list_commands(init) == [b"sleep 1000", b"sleep 998"]

@@ -54,11 +54,11 @@ class ExecProcess:
         return self._cgroup.is_freeze_requested()
 
     def hang_up(self) -> None:
-        """Start sending SIGHUP to the process and its descendants, as a closing terminal does."""
+        """Start sending SIGHUP to the process and its descendants, except for a terminal's background jobs."""
         terminate_process_tree(self.pid, self._cgroup, signal.SIGHUP)
 
     def kill(self) -> None:
-        """Start killing the process and its descendants. The process is the last to exit."""
+        """Start killing the process and its descendants."""
         terminate_process_tree(self.pid, self._cgroup, signal.SIGKILL)
 
 

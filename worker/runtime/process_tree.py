@@ -4,13 +4,14 @@ PostgreSQL as PID 1 treats any child that died of a signal as a crashed backend,
 must therefore be reaped by its own parent. But a shell that has reaped a command starts the next one, as in `a || b` or a loop. So
 the whole tree is held with ptrace, and each parent runs only until it has reaped its children.
 
-A process that PID 1 has already inherited is left running, as in Docker. If a parent never waits for its children, PID 1 still
-inherits them.
+If a parent exits early or never waits, PID 1 still inherits its children. SIGKILL also goes to those in the exec's process group,
+because every probe would otherwise leak them. On a terminal, background jobs are left to their shell.
 """
 
 from __future__ import annotations
 
 import os
+import signal
 import threading
 import time
 from collections.abc import Iterator
@@ -30,6 +31,8 @@ _MAX_ROUNDS = 5  # for a parent that starts new children before it reaps the old
 class _ProcessStat(NamedTuple):
     is_zombie: bool
     parent: int
+    group: int
+    foreground_group: int  # of its terminal, or -1
     ignored_signals: int  # a bit mask
 
 
@@ -47,10 +50,27 @@ class _TreeTerminator:
         self._cgroup = cgroup
         self._signum = signum
         self._held: dict[int, Tracee] = {}
+        self._spared: set[int] = set()
 
     def run(self, pid: int) -> None:
-        if pid in self._cgroup.pids() and not self._ignores_signal(pid):
-            self._terminate(self._hold_tree(pid))
+        processes = self._read_processes()
+        root = processes.get(pid)
+        if root is None or self._ignores_signal(pid):
+            return
+        if root.foreground_group > 0:
+            self._spared = processes.keys() - _find_group_and_ancestors(processes, root.foreground_group)
+
+        self._terminate(self._hold_tree(pid))
+        if self._signum == signal.SIGKILL:
+            self._kill_orphans(root.group)
+
+    def _read_processes(self) -> dict[int, _ProcessStat]:
+        return {pid: stat for pid in self._cgroup.pids() if (stat := _read_stat(pid))}
+
+    def _kill_orphans(self, group: int) -> None:
+        for pid, stat in self._read_processes().items():
+            if stat.group == group:
+                self._terminate(self._hold_tree(pid))
 
     def _hold_tree(self, pid: int) -> Tracee:
         """Stop a process and its descendants. Parents come first, so that no new child is missed."""
@@ -98,10 +118,10 @@ class _TreeTerminator:
             parent.step()
 
     def _list_children(self, parent: int) -> list[int]:
-        """Return the children, except for those that ignore the signal, as they do under `nohup`."""
+        """Return the children, except for background jobs and those that ignore the signal, as they do under `nohup`."""
         candidates = sorted({*self._cgroup.pids(), *_list_session(parent)})  # a cgroup does not list its zombies
         children = (pid for pid in candidates if (stat := _read_stat(pid)) and stat.parent == parent)
-        return [pid for pid in children if not self._ignores_signal(pid)]
+        return [pid for pid in children if pid not in self._spared and not self._ignores_signal(pid)]
 
     def _ignores_signal(self, pid: int) -> bool:
         stat = _read_stat(pid)
@@ -114,6 +134,17 @@ class _TreeTerminator:
                 time.sleep(_FROZEN_POLL_INTERVAL)
             yield
             time.sleep(_POLL_INTERVAL)
+
+
+def _find_group_and_ancestors(processes: dict[int, _ProcessStat], group: int) -> set[int]:
+    found: set[int] = set()
+    pending = [pid for pid, stat in processes.items() if stat.group == group]
+    while pending:
+        pid = pending.pop()
+        if pid in processes and pid not in found:
+            found.add(pid)
+            pending.append(processes[pid].parent)
+    return found
 
 
 def _list_session(member: int) -> list[int]:
@@ -136,4 +167,10 @@ def _read_stat(pid: int) -> _ProcessStat | None:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
         return None
-    return _ProcessStat(is_zombie=fields[0] == b"Z", parent=int(fields[1]), ignored_signals=int(fields[30]))
+    return _ProcessStat(
+        is_zombie=fields[0] == b"Z",
+        parent=int(fields[1]),
+        group=int(fields[2]),
+        foreground_group=int(fields[5]),
+        ignored_signals=int(fields[30]),
+    )
