@@ -33,6 +33,13 @@ def command_covers_whole_stack(check: Check, node: NodeHistory) -> bool:
     return check.shoal == results.get(command.verb)
 
 
+def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
+    orphans = (node.command.named & node.before.services) - node.command.defined
+    if not orphans or node.command.verb == "up" or node.result.code:
+        return False
+    return check.aspect == "exit code" or check.service in orphans
+
+
 def dependent_is_removed(check: Check, node: NodeHistory) -> bool:
     return node.command.verb == "down" and check.shoal == "absent" and check.service in node.command.dependents
 
@@ -52,7 +59,7 @@ def files_wait_for_deploy(check: Check, node: NodeHistory) -> bool:
 
 
 def other_files_need_confirmation(check: Check, node: NodeHistory) -> bool:
-    return any(cause in str(check.shoal) for cause in ("Without compose.", "Without .env"))
+    return any(cause in str(check.shoal) for cause in ("Without compose.", "Without .env", "did not apply compose."))
 
 
 def former_mount_is_not_inherited(check: Check, node: NodeHistory) -> bool:
@@ -97,6 +104,12 @@ def other_anonymous_volume_is_kept(check: Check, node: NodeHistory) -> bool:
     return bool(check.shoal) and token.is_anonymous and not token.is_discarded
 
 
+def custom_name_is_kept(check: Check, node: NodeHistory) -> bool:
+    volume = node.tokens[check.token].source
+    is_deployed = any(map(node.command.is_in_project, node.before.volume_users[volume]))
+    return bool(check.shoal) and volume.endswith("-shared") and not is_deployed
+
+
 def attached_volume_is_deleted(check: Check, node: NodeHistory) -> bool:
     token = node.tokens[check.token]
     return not check.shoal and token.is_anonymous and token.is_discarded
@@ -130,6 +143,14 @@ DIFFERENCES = (
         "compose-commands.md",
         "They fail if a named service is not deployed.",
     ),
+    Difference(
+        orphan_can_be_named,
+        ("exit code", "state"),
+        "compose-commands.md",
+        "An orphan can also be named.",
+        diverges=True,
+    ),
+    Difference(custom_name_is_kept, ("stored data",), "stacks.md", "Those of them named `STACK_…`"),
     Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),
     Difference(
         run_keeps_deployed_dependency,

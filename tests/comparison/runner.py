@@ -153,7 +153,9 @@ class SequenceRunner:
         self._counts.update(f"compared: {check.aspect}" for check in checks)
         self._counts.update({f"accepted: {name}" for check, name in mismatches.items() if check not in node.accepted})
         node.diverged |= {
-            check.service: name for check, name in mismatches.items() if DIFFERENCES_BY_NAME[name].diverges
+            check.service: name
+            for check, name in mismatches.items()
+            if check.service and DIFFERENCES_BY_NAME[name].diverges
         }
         node.end_step(mismatches)
 
