@@ -48,7 +48,7 @@ class PathMoves:
         self._histories = {stored: self._read_history(stored, deployed) for stored in sorted(deployed.volumes)}
         self._remembered = find_moved_paths(deployed.histories)
         self._declared: dict[str, str] = {}  # the stored path for each `moved_from` that is in effect
-        self._vacated: dict[str, str] = {}  # the new path for each path whose volume moves in this deploy
+        self._vacated: dict[str, str] = {}  # the new path for each path whose services lose its volume in this deploy
         moved = [path for path in paths.settings if path in self._origins]
         for path in sorted(moved, key=lambda path: not is_mounted(path, self._users)):
             self._declare_move(path)
@@ -82,8 +82,13 @@ class PathMoves:
             raise ComposeError(_setting_key(path, MOVED_FROM), f"{message}: remove one of the two settings")
 
         self._declared[path] = stored
-        if path not in history.paths:
+        if path not in history.paths and self._may_expect_old_data(history):
             self._vacated[history.owner] = path
+
+    def _may_expect_old_data(self, history: PathHistory) -> bool:
+        """Return False if the services that mount the old path are known to have never had its volume."""
+        users = find_users(history.owner, self._users)
+        return not users or not history.services or history.was_mounted_by(users)
 
     def _find_origin_volume(self, path: str) -> str:
         """Return the stored path of the volume that `moved_from` refers to, or "". A path that was reused has had several."""

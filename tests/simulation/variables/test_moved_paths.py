@@ -64,6 +64,14 @@ def test_reused_path_gets_and_keeps_its_own_volume(moved: Checkout, settings: st
     assert deploy(moved, "./d: {moved_from: ./a}", db="c", cache="d") == ["a", REUSED]
 
 
+def test_new_service_can_reuse_the_path_in_the_deploy_that_moves_it(laptop: Checkout) -> None:
+    deploy(laptop, db="a", backup="a")
+    write(laptop, MOVE, db="b", backup="a")
+    assert "a service still mounts ./a" in laptop.shoal("plan", 15)
+    for _ in range(2):
+        assert deploy(laptop, MOVE, db="b", backup="b", cache="a") == ["a", "a", REUSED]
+
+
 def test_reverted_commits_find_their_data(moved: Checkout) -> None:
     for _ in range(2):
         assert deploy(moved, db="b", cache="a") == ["a", REUSED]
