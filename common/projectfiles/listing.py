@@ -37,7 +37,7 @@ _DATABASE_MARKERS = frozenset(
 _REDIS_NAMES = ("dump.rdb", "appendonlydir", "appendonly.aof")
 _REDIS_DIRECTORY_SUFFIXES = (*_REDIS_NAMES, *_PLACEHOLDER_NAMES, ".rdb", ".aof", ".conf", ".acl", ".log", ".pid")
 _SQLITE_HEADER = b"SQLite format 3\0"
-_SQLITE_JOURNAL_SUFFIXES = ("-wal", "-shm", "-journal")
+SQLITE_JOURNAL_SUFFIXES = ("-wal", "-shm", "-journal")
 
 
 class FileEntry(NamedTuple):
@@ -122,7 +122,7 @@ class _Scanner:
         self._contents.save()
 
         for database in self._result.databases:
-            for suffix in _SQLITE_JOURNAL_SUFFIXES:
+            for suffix in SQLITE_JOURNAL_SUFFIXES:
                 self._result.listing.pop(database + suffix, None)
         return self._result
 

@@ -55,8 +55,8 @@ def open_in_root(root: int, path: str, flags: int, mode: int = 0) -> int:
     return _openat2(root, path, flags, mode, _RESOLVE_IN_ROOT | _RESOLVE_NO_MAGICLINKS)
 
 
-def open_regular_file_in_root(root: int, path: str) -> int:
-    """Open a regular file for reading, like `open_in_root`. Raises OSError (EINVAL) for any other type of file.
+def open_regular_file_in_root(root: int, path: str, flags: int = os.O_RDONLY) -> int:
+    """Open a regular file, like `open_in_root`. Raises OSError (EINVAL) for any other type of file.
 
     An untrusted directory can hold device nodes. Reading one exposes the host's device, and even opening one can have side effects.
     """
@@ -64,7 +64,7 @@ def open_regular_file_in_root(root: int, path: str) -> int:
     try:
         if not stat.S_ISREG(os.fstat(handle).st_mode):
             raise OSError(errno.EINVAL, "not a regular file", path)
-        return os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(f"/proc/self/fd/{handle}", flags | os.O_CLOEXEC)
     finally:
         os.close(handle)
 

@@ -7,6 +7,7 @@ All functions block, and raise OSError.
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import stat
@@ -19,6 +20,7 @@ import msgspec
 
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import (
+    SQLITE_JOURNAL_SUFFIXES,
     ancestors,
     decode_name,
     encode_name,
@@ -33,6 +35,7 @@ from worker.volumes.project_tree import ProjectTree, find_status, open_parent, r
 
 SPLITS_NAME = "splits.json"  # next to the content of the volume of `.`, so that a restore keeps both consistent
 _STAGED_NAME = "split.new"
+_JOURNAL_SUFFIXES = (*SQLITE_JOURNAL_SUFFIXES, ".wal")  # the last one is DuckDB's
 
 FileStamp = tuple[int, int]  # size and modification time, which a copy preserves
 
@@ -128,20 +131,25 @@ class _SplitCopier:
     def _copy_changes(self, written: dict[str, FileStamp]) -> None:
         changed = [name for name, stamp in written.items() if stamp != self._copied.get(name)]
         deleted = [name for name in self._copied if name not in self._statuses]
-        self.conflicts = [name for name in (*changed, *deleted) if not self._can_replace(name, written.get(name))]
+        blocked = [name for name in (*changed, *deleted) if self._has_conflict(name, written)]
+        conflicts = set(map(_without_journal_suffix, blocked))
+        self.conflicts = sorted(conflicts)
 
         for name in changed:
-            if not self._belongs_to_conflict(name):
+            if _without_journal_suffix(name) not in conflicts:
                 self._copy_file(name)
                 self._copied[name] = written[name]
         for name in deleted:
-            if not self._belongs_to_conflict(name):
+            if _without_journal_suffix(name) not in conflicts:
                 _remove_file(self._target.root, name)
                 del self._copied[name]
 
-    def _belongs_to_conflict(self, name: str) -> bool:
-        """Include files such as `app.db-wal`, because a journal would corrupt another version of its database."""
-        return name.startswith(tuple(self.conflicts))
+    def _has_conflict(self, name: str, written: dict[str, FileStamp]) -> bool:
+        """Treat a database and its journals as one file, because a mix of two versions is corrupt."""
+        database = _without_journal_suffix(name)
+        parts = [database + suffix for suffix in ("", *_JOURNAL_SUFFIXES)]
+        related = [part for part in parts if part in self._copied or _is_regular_file(self._target.root, part)]
+        return not all(self._can_replace(each, written.get(each)) for each in {name, *related})
 
     def _can_replace(self, name: str, new: FileStamp | None) -> bool:
         status = find_status(self._target.root, name)
@@ -184,7 +192,30 @@ class _SplitCopier:
         _clear_staged_entry(self._target.root)
         with suppress(FileNotFoundError):  # a running task has deleted it
             self._stage_file(name)
-            self._install(name)
+            if not self._overwrite(name):
+                self._install(name)
+
+    def _overwrite(self, name: str) -> bool:
+        """Try to update an existing file in place. A task that has it open or mounted would keep writing to a replaced one."""
+        root = self._target.root
+        if not (_is_regular_file(root, name) and _is_regular_file(root, _STAGED_NAME)):
+            return False
+        try:
+            descriptor = _open_for_writing(root, name)
+        except OSError as error:
+            if error.errno == errno.ETXTBSY:  # a running executable
+                return False
+            raise
+
+        status = self._statuses[name]
+        with open(descriptor, "wb") as file, open(open_regular_file_in_root(root, _STAGED_NAME), "rb") as staged:
+            shutil.copyfileobj(staged, file)
+            file.truncate()
+            os.chown(descriptor, status.st_uid, status.st_gid)
+            os.chmod(descriptor, stat.S_IMODE(status.st_mode))
+            os.utime(descriptor, ns=(status.st_atime_ns, status.st_mtime_ns))
+        _clear_staged_entry(root)
+        return True
 
     def _stage_file(self, name: str) -> None:
         if stat.S_ISLNK(self._statuses[name].st_mode):
@@ -230,8 +261,26 @@ def _is_file(name: str, status: os.stat_result) -> bool:
     return stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
 
 
+def _is_regular_file(root: int, name: str) -> bool:
+    status = find_status(root, name)
+    return status is not None and stat.S_ISREG(status.st_mode)
+
+
+def _without_journal_suffix(name: str) -> str:
+    for suffix in _JOURNAL_SUFFIXES:
+        if name.endswith(suffix):
+            return name.removesuffix(suffix)
+    return name
+
+
 def _stamp(status: os.stat_result) -> FileStamp:
     return status.st_size, status.st_mtime_ns
+
+
+def _open_for_writing(root: int, name: str) -> int:
+    """Stay in the file's directory, so that an application's link cannot redirect the write to the volume's records."""
+    with open_parent(root, name) as (parent, base):
+        return open_regular_file_in_root(parent, base, os.O_WRONLY)
 
 
 def _remove_file(root: int, name: str) -> None:

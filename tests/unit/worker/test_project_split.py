@@ -1,5 +1,8 @@
 """Tests that a path takes its files along when it leaves the volume of the whole project."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from common.projectfiles.usage import is_unwritten
@@ -85,3 +88,44 @@ def test_a_path_that_is_a_link_may_have_data_elsewhere(root):
     root.up()
     write_files(root.content, {"storage/upload": "1"})
     assert not is_unwritten(inspect_usage(root.root, "data"))
+
+
+def connect(directory, journal_mode):
+    directory.mkdir(exist_ok=True)
+    database = sqlite3.connect(directory / "db", isolation_level=None)
+    database.executescript(f"PRAGMA journal_mode={journal_mode}; CREATE TABLE IF NOT EXISTS rows (name)")
+    return closing(database)
+
+
+@pytest.mark.parametrize(("journal_mode", "expected"), [("wal", ["new"]), ("delete", ["old", "new"])])
+def test_a_new_task_keeps_its_open_database_when_the_old_task_stops(root, data, journal_mode, expected):
+    with connect(root.content / "data", journal_mode) as old:
+        start_task(root, data)
+        with connect(data.content, journal_mode) as new:
+            old.execute("INSERT INTO rows VALUES ('old')")
+            old.close()
+            copy_split_files(root.root, data.root, NAME)
+            new.execute("INSERT INTO rows VALUES ('new')")
+
+    with connect(data.content, journal_mode) as restarted:
+        assert [name for (name,) in restarted.execute("SELECT name FROM rows")] == expected
+
+
+@pytest.mark.parametrize(("old", "new"), [("db-wal", "db"), ("db", "db-wal")])
+def test_a_database_never_gets_the_journal_of_another_version(root, data, old, new):
+    write_files(root.content, {"data/db": "1"})
+    start_task(root, data)
+    write_files(data.content, {new: "newer"})
+    write_files(root.content, {f"data/{old}": "old", "data/db2": "unrelated"})
+    assert start_task(root, data) == ["content/db"]
+    assert data.files() == {"db": "1", new: "newer", "db2": "unrelated"}
+
+
+def test_a_new_task_keeps_writing_to_its_open_file(root, data):
+    write_files(root.content, {"data/log": "1"})
+    start_task(root, data)
+    with (data.content / "log").open("a") as log:
+        write_files(root.content, {"data/log": "12"})
+        copy_split_files(root.root, data.root, NAME)
+        log.write("3")
+    assert data.files() == {"log": "123"}
