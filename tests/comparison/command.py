@@ -17,7 +17,6 @@ class Command:
     defined: set[str] = field(default_factory=set)
     selected: set[str] = field(default_factory=set)  # the named services, or else those of the active profiles
     dependencies: set[str] = field(default_factory=set)  # of the selected services
-    dependents: set[str] = field(default_factory=set)  # of the named services
 
     def is_in_project(self, service: str) -> bool:
         return service.startswith(f"{self.project}_")
@@ -49,8 +48,5 @@ def parse_command(project: Project, arguments: Sequence[str]) -> Command:
     named = set(words) - flags - {"report"}
     selected = named or {name for name, service in services.items() if service.profile in ("", *option_values)}
     dependencies = {services[name].dependency for name in selected & services.keys()} - {""}
-    dependents = {name for name, service in services.items() if service.dependency in named}
-    groups = [
-        {f"{project.name}_{name}" for name in names} for names in (named, services, selected, dependencies, dependents)
-    ]
+    groups = [{f"{project.name}_{name}" for name in names} for names in (named, services, selected, dependencies)]
     return Command(project.name, verb, flags, *groups)

@@ -41,7 +41,19 @@ def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
 
 
 def dependent_is_removed(check: Check, node: NodeHistory) -> bool:
-    return node.command.verb == "down" and check.shoal == "absent" and check.service in node.command.dependents
+    is_dependent = not node.command.named.isdisjoint(node.before.dependencies.get(check.service, ()))
+    return node.command.verb == "down" and check.shoal == "absent" and is_dependent
+
+
+def dependency_is_not_started(check: Check, node: NodeHistory) -> bool:
+    command = node.command
+    if command.verb not in ("start", "restart") or not command.named:
+        return False
+    dependencies = command.dependencies.union(*(node.before.dependencies.get(name, ()) for name in command.named))
+    stopped = dependencies - node.before.running.keys()
+    if check.aspect == "exit code":
+        return bool(stopped) and "which is stopped: start it" in node.result.output
+    return bool(stopped) and check.shoal == "stopped" and check.service in stopped | command.named
 
 
 def undeployed_service_is_an_error(check: Check, node: NodeHistory) -> bool:
@@ -106,8 +118,20 @@ def other_anonymous_volume_is_kept(check: Check, node: NodeHistory) -> bool:
 
 def custom_name_is_kept(check: Check, node: NodeHistory) -> bool:
     volume = node.tokens[check.token].source
-    is_deployed = any(map(node.command.is_in_project, node.before.volume_users[volume]))
+    is_deployed = any(map(node.command.is_in_project, node.list_volume_users(volume)))
     return bool(check.shoal) and volume.endswith("-shared") and not is_deployed
+
+
+def volume_of_other_stack_is_kept(check: Check, node: NodeHistory) -> bool:
+    owner = node.before.volume_owners.get(node.tokens[check.token].source)
+    return bool(check.shoal) and owner not in (None, node.command.project)
+
+
+def volume_that_service_does_not_use_is_kept(check: Check, node: NodeHistory) -> bool:
+    token = node.tokens[check.token]
+    if not check.shoal or token.is_anonymous or node.command.verb != "down" or not node.command.named:
+        return False
+    return node.list_volume_users(token.source) != node.command.named
 
 
 def attached_volume_is_deleted(check: Check, node: NodeHistory) -> bool:
@@ -151,6 +175,25 @@ DIFFERENCES = (
         diverges=True,
     ),
     Difference(custom_name_is_kept, ("stored data",), "stacks.md", "Those of them named `STACK_…`"),
+    Difference(
+        dependency_is_not_started,
+        ("exit code", "state"),
+        "compose-commands.md",
+        "They do not start its dependencies",
+        diverges=True,
+    ),
+    Difference(
+        volume_of_other_stack_is_kept,
+        ("stored data",),
+        "compose-commands.md",
+        "It keeps volumes that another stack created.",
+    ),
+    Difference(
+        volume_that_service_does_not_use_is_kept,
+        ("stored data",),
+        "compose-commands.md",
+        "With names, it deletes only those that the deployed services mount.",
+    ),
     Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),
     Difference(
         run_keeps_deployed_dependency,

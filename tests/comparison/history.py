@@ -77,6 +77,10 @@ class NodeHistory:
         command = self.command
         return command.verb == "up" and self.result.code == 0 and service in command.selected | command.dependencies
 
+    def list_volume_users(self, volume: str) -> set[str]:
+        """Return the services that mounted the named volume before this step."""
+        return {service for service, container in self.last_containers.items() if volume in container.volumes.values()}
+
     def was_attached(self, token: str) -> bool:
         """Return whether the service that wrote the token still had it before this step."""
         container = self.last_containers.get(self.tokens[token].service)

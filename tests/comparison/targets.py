@@ -10,7 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
+from common.compose.names import STACK_LABEL
 from tests.comparison.containers import ContainerView, create_image_archive, read_container
 from tests.comparison.project import IMAGE_VOLUMES
 from tests.harness import warm
@@ -37,6 +39,8 @@ class Observation:
     running: dict[str, list[ContainerView]] = field(default_factory=dict)
     stored_tokens: set[str] = field(default_factory=set)
     volume_users: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    volume_owners: dict[str, str] = field(default_factory=dict)  # the project that created each; only for Shoal
+    dependencies: dict[str, set[str]] = field(default_factory=dict)  # as deployed; only for Shoal
 
     def describe_state(self, service: str) -> str:
         if service in self.running:
@@ -90,7 +94,7 @@ class Target:
 
     def observe(self, prefix: str) -> Observation | None:
         """Return the current state, or None if a container exited while it was read."""
-        observation = Observation(services=self._list_services(prefix))
+        observation = self._observe_services(prefix)
         for container in self._list("/containers/json", prefix, all="1"):
             for mount in container["Mounts"]:
                 observation.volume_users[mount.get("Name", "")].add(_service_name(container))
@@ -107,11 +111,11 @@ class Target:
                 observation.stored_tokens.update(name for name in names if name.startswith(f"{prefix}-"))
         return observation
 
-    def _list(self, path: str, prefix: str, **query: str) -> list[dict]:
+    def _list(self, path: str, prefix: str, **query: str) -> Any:
         return self.engine.call_api(path, filters={"name": [prefix]}, **query)
 
-    def _list_services(self, prefix: str) -> set[str]:
-        return set(map(_service_name, self._list("/containers/json", prefix, all="1")))
+    def _observe_services(self, prefix: str) -> Observation:
+        return Observation(services=set(map(_service_name, self._list("/containers/json", prefix, all="1"))))
 
     def clean_up(self, prefix: str, volumes: set[str]) -> None:
         """Remove enough of a sequence to keep a long run fast."""
@@ -152,11 +156,21 @@ class ShoalTarget(Target):
         if not self.engine.call_api("/info")["Swarm"]["NodeID"]:
             self.engine.docker("swarm", "init", "--advertise-addr", self.engine.address)
 
-    def _list_services(self, prefix: str) -> set[str]:
-        return {service["Spec"]["Name"] for service in self._list("/services", prefix)}
+    def _observe_services(self, prefix: str) -> Observation:
+        observation = Observation()
+        for service in self._list("/services", prefix):
+            spec = service["Spec"]
+            stack = spec["Labels"][STACK_LABEL]
+            observation.services.add(spec["Name"])
+            observation.dependencies[spec["Name"]] = {
+                f"{stack}_{each['Service']}" for each in spec.get("DependsOn") or ()
+            }
+        for volume in self._list("/volumes", prefix)["Volumes"]:
+            observation.volume_owners[volume["Name"]] = (volume["Labels"] or {}).get(STACK_LABEL, "")
+        return observation
 
     def _remove_services(self, prefix: str) -> None:
-        for project in {name.partition("_")[0] for name in self._list_services(prefix)}:
+        for project in {name.partition("_")[0] for name in self._observe_services(prefix).services}:
             self.run(project, ["--profile", "*", "down", "--remove-orphans"])
 
 
