@@ -6,8 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.compose.find import ComposeProject, ProjectLoader
-from cli.escape import echo
+from cli.compose.find import ComposeProject, ProjectLoader, with_dependencies
 from cli.stack.variables import with_stored_variables
 from common.compose.mount_syntax import expand_short_mount_syntax
 from common.compose.names import StackContext, is_external_resource
@@ -20,17 +19,22 @@ from common.volume_retention import VolumeScope
 def read_volume_scope(
     client: DaemonClient, loader: ProjectLoader, names: Sequence[str] = (), *, remove_orphans: bool = False
 ) -> VolumeScope | None:
-    """Return the scope for the services `names`, or for all enabled ones. It is None without files, and empty if they fail to load."""
+    """Return the scope for the services `names`, or for all enabled ones. It is None without files. Raises CliError."""
     if not loader.has_files:
         return None
     loader = with_stored_variables(client, loader)
     try:
-        project = loader.with_services(names).load()
-        selected = project.only if names else project.compose["services"]
+        project = loader.load()
+        defined = _find_defined_keys(project, names)
+        if defined.intersection(project.inactive):
+            project = loader.with_services(sorted(defined)).load()
+        selected = with_dependencies(project.compose, defined) if names else project.compose["services"]
         volumes = _list_mounted_volumes(project, selected)
     except (CliError, ShoalError) as error:
-        echo(f"Keeping all volumes, because the compose file cannot select them: {error}", err=True)
-        return VolumeScope()
+        raise CliError(
+            f"{error}\nNothing was removed, because the files decide which volumes -v deletes. "
+            f"To use the deployed stack instead, with all its profiles, pass `-p {loader.find_name()}` without -f"
+        ) from None
 
     return VolumeScope(
         services=[cluster_service_name(project.name, key) for key in selected],
@@ -38,6 +42,12 @@ def read_volume_scope(
         volumes=volumes,
         removes_orphans=remove_orphans and not names,
     )
+
+
+def _find_defined_keys(project: ComposeProject, names: Sequence[str]) -> set[str]:
+    """Return the keys of the named services, except for orphans."""
+    keys = (*project.compose["services"], *project.inactive)
+    return {key for key in keys if key in names or cluster_service_name(project.name, key) in names}
 
 
 def _list_mounted_volumes(project: ComposeProject, services: Iterable[str]) -> list[str]:

@@ -46,7 +46,7 @@ def requests(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> set[str]:
         ("down -v --profile tools", "rows socket dumps reports db web tool", ""),
         ("down -v -f test.yaml", "web", "shop_rows shop_socket`"),
         ("compose -f test.yaml down -v --remove-orphans", "socket web", "shop_rows`"),
-        ("down -v -f invalid.yaml", "", "Keeping all volumes"),
+        ("down -v -f test.yaml web tool", "web", "shop_reports`"),
         ("down -v db", "rows db", "volume rm --cluster shop_socket`"),
         ("down -v tool", "reports tool", "service shop_db needs it"),
         ("compose rm -fsv", "db web", ""),
@@ -58,6 +58,16 @@ def test_files_and_profiles_select_the_deleted_volumes(
 ) -> None:
     assert message in laptop.shoal(command)
     assert requests == set(deleted.split())
+
+
+@pytest.mark.parametrize("command", ["down -v", "down -v db", "rm -fsv"])
+def test_files_that_fail_to_load_stop_the_removal(laptop: Checkout, requests: set[str], command: str) -> None:
+    assert "pass `-p shop` without -f" in laptop.shoal(f"compose -f invalid.yaml {command}", code=1)
+    assert laptop.service("db")
+    assert not requests
+
+    laptop.shoal(f"compose -p shop {command}")
+    assert requests
 
 
 def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
