@@ -10,7 +10,8 @@ back to the last good task's. Detaching dissolves the series, so that none of it
 
 **`down -v` with files** sends a `VolumeScope`. It deletes the named volumes that the files' enabled services mount, unless a service
 that Compose would leave mounts them too. It also deletes, like `rm -v`, the anonymous volumes that are attached to the current slots
-of the enabled services. Orphans keep theirs even with --remove-orphans. Files that fail to load give an empty scope.
+of the enabled services, on each slot's latest node. Orphans keep theirs even with --remove-orphans.
+If the files fail to load, so does the command.
 
 **Without files**, as from older clients, the deployed stack's named volumes and all of its anonymous ones are deleted. In both cases,
 external volumes, project paths and volumes that a remaining service needs stay.

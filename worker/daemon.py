@@ -175,7 +175,7 @@ class WorkerDaemon:
         self._containers = ContainerManager(
             settings, events, runtime, images, self._volumes, networks, index, user_namespace
         )
-        self._volume_remover = VolumeRemover(self._volumes)
+        self._volume_remover = VolumeRemover(self._volumes, self._node_id)
         self._execs = ExecManager(runtime, events)
         self._sharing = PeerBlobSharing(images.components, self._peers, self._peer_server)
         self._registry = ClusterRegistryServer(

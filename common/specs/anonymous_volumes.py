@@ -1,8 +1,10 @@
 """Names the request to remove a service's anonymous volumes, whose own names only their nodes know."""
 
+from collections.abc import Mapping
+
 from common.model import VolumeSpec
 
-SLOTS_LABEL = "shoal.slots"  # on a request for attached volumes: the slots, separated by commas
+SLOTS_LABEL_PREFIX = "shoal.slots."  # followed by a node ID; the value lists its slots, separated by commas
 
 
 def service_anonymous_volume_pattern(service: str) -> str:
@@ -15,9 +17,18 @@ def attached_volume_pattern(service: str, service_id: str) -> str:
     return f"{service}.{service_id}.*"
 
 
-def parse_requested_slots(request: VolumeSpec) -> set[str]:
-    """Return each slot of a request for attached volumes as SERVICE_ID.SLOT. Other requests have none."""
-    if SLOTS_LABEL not in request.labels:
+def format_slot_labels(node_ids_by_slot: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels of a request for attached volumes."""
+    slots: dict[str, list[str]] = {}
+    for slot, node_id in sorted(node_ids_by_slot.items()):
+        slots.setdefault(SLOTS_LABEL_PREFIX + node_id, []).append(slot)
+    return {label: ",".join(values) for label, values in slots.items()}
+
+
+def parse_requested_slots(request: VolumeSpec, node_id: str) -> set[str]:
+    """Return the node's slots in a request for attached volumes, each as SERVICE_ID.SLOT. Other requests have none."""
+    slots = request.labels.get(SLOTS_LABEL_PREFIX + node_id)
+    if not slots:
         return set()
     service_id = request.name.removesuffix(".*").rpartition(".")[2]
-    return {f"{service_id}.{slot}" for slot in request.labels[SLOTS_LABEL].split(",")}
+    return {f"{service_id}.{slot}" for slot in slots.split(",")}

@@ -6,18 +6,21 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from common.compose.service_names import compose_service_key
-from common.model import ContainerSpec, Node, Service, Task
+from common.model import ContainerSpec, Node, Service, SlotPin, Task
+from common.model.feature_gates import FORMER_SERVICES
 from common.model.slot_pin import AnonymousVolume
 from common.volume_inheritance import can_inherit
 from manager.stacks.plan import format_service_note
 from manager.stacks.renames import stack_services_by_id
 from manager.state.lookup import node_name
-from manager.state.slot_pins import current_volumes, find_mount, find_stored_pin, has_task_started
+from manager.state.slot_pins import current_volumes, find_mount, find_stored_pin, has_task_started, with_declaring_image
 from manager.state.slots import is_job, should_task_run
 from manager.state.specs import is_replaced_version
 from manager.state.update_order import starts_replacement_first
-from manager.store.base import StoreView
+from manager.store.base import Change, PutObject, StoreView
 
 MAX_NOTES_PER_SERVICE = 10
 
@@ -64,6 +67,21 @@ def find_detachments(
                 yield Detachment(key, volume, cause)
 
 
+def record_returning_volumes(
+    planned: StoreView, stack: str, image_volumes: Mapping[str, Sequence[str]]
+) -> Iterator[Change]:
+    """Record the new images that declare a detached volume again, so that its slot returns to it before a task starts."""
+    for service in stack_services_by_id(planned, stack).values():
+        key = compose_service_key(service.spec.name, service.spec.labels)
+        declared = {path.rstrip("/") for path in image_volumes.get(key, ())}
+        for pin in planned.find(SlotPin, "service", service.spec.name):
+            locations = dict(pin.volume_locations)
+            for path in declared.intersection(locations).difference(pin.volume_paths):
+                locations[path] = with_declaring_image(locations[path], _container(service).image)
+            if locations != pin.volume_locations:
+                yield PutObject(replace(pin, volume_locations=locations))
+
+
 def has_empty_volumes(detachments: Iterable[Detachment]) -> bool:
     return any(not detachment.volume.report.has_data for detachment in detachments)
 
@@ -83,7 +101,9 @@ def describe_detached_data(detachments: Iterable[Detachment]) -> Iterator[str]:
 
 def _describe(volume: AttachedVolume, cause: Cause) -> str:
     export = f"run `shoal run --rm -v {volume.name}:/data busybox tar -cC /data . >data.tar` on that node"
-    if cause is Cause.RENEWED:
+    if FORMER_SERVICES not in volume.node.description.features:
+        advice = f"That node's older release may delete it or not reattach it. To save it, {export}"
+    elif cause is Cause.RENEWED:
         advice = f"To get it back, {export}"
     elif cause is Cause.START_FIRST:
         advice = f"Use stop-first to keep such data. To get it back before later updates delete it, {export}"

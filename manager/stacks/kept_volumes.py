@@ -87,7 +87,7 @@ def describe_kept_anonymous_volumes(
     for node, volume in _find_reported_volumes(view, stack):
         if named is not None and volume.service_name not in named:
             continue
-        if volume.service_name in deleted and _is_attached(volume, *deleted[volume.service_name]):
+        if volume.service_name in deleted and _is_attached(node, volume, *deleted[volume.service_name]):
             continue
         mounts.add(f"{volume.service_name}:{volume.path}")
         nodes.add(node_name(node))
@@ -111,8 +111,8 @@ def _find_reported_volumes(view: StoreView, stack: str) -> Iterator[tuple[Node, 
                 yield node, volume
 
 
-def _find_attached_mounts(view: StoreView, service: Service) -> set[tuple[int, str]]:
-    """Return the slot and path of each anonymous volume that the service's latest tasks mount."""
+def _find_attached_mounts(view: StoreView, service: Service) -> set[tuple[str, int, str]]:
+    """Return the node ID, slot and path of each anonymous volume that the service's latest tasks mount."""
     container = service.spec.task_template.container_spec
     named_paths = {mount.target for mount in container.mounts if mount.source} if container else set()
     slots = find_attached_slots(view, service)
@@ -120,8 +120,9 @@ def _find_attached_mounts(view: StoreView, service: Service) -> set[tuple[int, s
     for task in sorted(view.find(Task, "service", service.id), key=lambda task: task.created_at):
         if str(task.slot) in slots and task.status.volume_paths is not None:
             paths[task.slot] = set(task.status.volume_paths) - named_paths
-    return {(slot, path) for slot in paths for path in paths[slot]}
+    return {(slots[str(slot)], slot, path) for slot in paths for path in paths[slot]}
 
 
-def _is_attached(volume: AnonymousVolume, service: Service, mounts: Collection[tuple[int, str]]) -> bool:
-    return (volume.slot, volume.path) in mounts and can_inherit(service, volume.service_id, volume.spec_version)
+def _is_attached(node: Node, volume: AnonymousVolume, service: Service, mounts: set[tuple[str, int, str]]) -> bool:
+    is_mounted = (node.id, volume.slot, volume.path) in mounts
+    return is_mounted and can_inherit(service, volume.service_id, volume.spec_version)

@@ -19,7 +19,12 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.reaper import service_removal_changes
 from manager.stacks import volume_warnings
 from manager.stacks.bind_mounts import keep_services_with_bind_mounts
-from manager.stacks.detached_volumes import describe_detached_data, find_detachments, has_empty_volumes
+from manager.stacks.detached_volumes import (
+    describe_detached_data,
+    find_detachments,
+    has_empty_volumes,
+    record_returning_volumes,
+)
 from manager.stacks.failover_blockers import find_blocked_services
 from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
@@ -145,6 +150,7 @@ def plan_deploy(
     image_volumes = deployment.image_volumes
     detachments = [*find_detachments(view, planner.planned_view, name, image_volumes, is_rollback=bool(restored))]
     notes += describe_detached_data(detachments)
+    planner.changes += record_returning_volumes(planner.planned_view, name, image_volumes)
     if revised != stack:
         planner.changes.append(PutObject(revised))
         planner.changes += release_redeployed_files(view, name, revised.current_revision.project)

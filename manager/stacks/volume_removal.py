@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from common.compose.names import STACK_LABEL, StackContext, is_external_resource
 from common.model import Node, Service, Task, TaskSpec, TaskState, Volume, VolumeSpec
 from common.project_paths import path_of_volume
-from common.specs.anonymous_volumes import SLOTS_LABEL, attached_volume_pattern, service_anonymous_volume_pattern
+from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_labels, service_anonymous_volume_pattern
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
@@ -73,13 +73,11 @@ def is_held_by(reference: Reference, services: Collection[str]) -> bool:
 
 
 def request_volume_removal(
-    view: StoreView, name: str, stack: str, ids: Callable[[], str], slots: Collection[str] = ()
+    view: StoreView, name: str, stack: str, ids: Callable[[], str], slots: Mapping[str, str] = {}
 ) -> list[Change]:
     if view.find(Volume, "name", name):
         return []
-    labels = {STACK_LABEL: stack}
-    if slots:
-        labels[SLOTS_LABEL] = ",".join(sorted(slots))
+    labels = {STACK_LABEL: stack, **format_slot_labels(slots)}
     return [PutObject(Volume(id=ids(), spec=VolumeSpec(name=name, labels=labels)))]
 
 
@@ -94,22 +92,26 @@ def request_anonymous_volume_removal(
             yield from request_volume_removal(view, attached_volume_pattern(name, service.id), stack, ids, slots)
 
 
-def find_attached_slots(view: StoreView, service: Service) -> set[str]:
-    """Return the service's slots, except those that have yet to run its image and mounts, which may detach their volumes."""
+def find_attached_slots(view: StoreView, service: Service) -> dict[str, str]:
+    """Return the ID of each slot's latest node. What a slot has left on other nodes is detached.
+
+    Omit the slots that have yet to run the service's image and mounts, which may detach their volumes.
+    """
     desired = _volume_settings(service.spec.task_template)
-    slots: set[str] = set()
+    assigned: dict[str, str] = {}
+    updated: dict[str, str] = {}
     outdated: set[str] = set()
-    updated: set[str] = set()
-    for task in view.find(Task, "service", service.id):
+    for task in sorted(view.find(Task, "service", service.id), key=lambda task: task.created_at):
         if task.desired_state is TaskState.REMOVE:
             continue
         slot = str(task.slot or task.node_id)
-        slots.add(slot)
         if _volume_settings(task_spec(view, task)) != desired:
             outdated.add(slot)
         elif task.status.container_status or task.status.state in (TaskState.RUNNING, *EXITED_STATES):
-            updated.add(slot)
-    return slots - (outdated - updated)
+            updated[slot] = task.node_id
+        elif task.node_id:
+            assigned[slot] = task.node_id
+    return {slot: node_id for slot, node_id in assigned.items() if slot not in outdated} | updated
 
 
 def _volume_settings(template: TaskSpec | None) -> object:

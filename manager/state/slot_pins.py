@@ -215,10 +215,14 @@ def _with_volume_locations(view: StoreView, pin: SlotPin, task: Task | None) -> 
     for path in pin.volume_paths:
         images = locations[path].images if path in locations else []
         image = _find_declaring_image(view, task, path) if task else ""
-        if image and image not in images:
-            images = [*images, image][-MAX_REVISIONS:]
-        locations[path] = VolumeLocation(node_id=pin.node_id, images=images)
+        locations[path] = with_declaring_image(VolumeLocation(node_id=pin.node_id, images=images), image)
     return replace(pin, volume_locations=locations)
+
+
+def with_declaring_image(location: VolumeLocation, image: str) -> VolumeLocation:
+    if not image or image in location.images:
+        return location
+    return replace(location, images=[*location.images, image][-MAX_REVISIONS:])
 
 
 def _find_declaring_image(view: StoreView, task: Task, path: str) -> str:

@@ -6,8 +6,12 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Deployment, Node, Service, SlotPin, VolumePlacement
+from common.model import Deployment, Node, Service, SlotPin, Volume, VolumePlacement
+from common.model.feature_gates import FORMER_SERVICES
 from common.model.slot_pin import AnonymousVolume
+from common.specs.anonymous_volumes import parse_requested_slots
+from common.volume_retention import VolumeScope
+from manager.stacks.kept_volumes import describe_kept_anonymous_volumes
 from manager.stacks.planner import plan_deploy
 from manager.stacks.removed_services import MAX_FORMER_SERVICES
 from manager.stacks.service_removal import plan_service_removal
@@ -37,6 +41,7 @@ class Shop(Simulation):
         volume = AnonymousVolume(self.db.id, "shop_db", 1, 1, "/data", has_data)
         node = self.node("node0")
         report = replace(node.description, anonymous_volumes=[volume], current_anonymous_volumes={"f00d": volume})
+        report = replace(report, volume_stacks=["shop"])
         self.commit(PutObject(replace(node, description=report)))
         self.settle()
 
@@ -127,6 +132,41 @@ def test_drain_moves_the_volume_of_a_restored_service(is_drained_first: bool) ->
     shop.set_node("node0", availability="drain")
     shop.settle()
     assert [each.spec.name for each in shop.view.find(VolumePlacement, "owner", shop.db.id)] == ["f00d"]
+
+
+def test_rebuilt_image_gets_the_volume_that_stayed_on_a_drained_node() -> None:
+    shop = Shop()
+    shop.deploy(PLAIN)
+    shop.set_node("node0", state="down")
+    shop.advance(600)
+    shop.set_node("node0", state="ready", availability="drain")
+    shop.advance(60)
+    assert shop.db_nodes() == ["node1"]
+
+    shop.deploy(DB | {"image": "db:rebuilt"})
+    assert [each.spec.name for each in shop.view.find(VolumePlacement, "owner", shop.db.id)] == ["f00d"]
+
+
+def test_down_keeps_the_volume_that_a_slot_left_on_another_node() -> None:
+    shop = Shop()
+    shop.deploy(TMPFS | {"deploy": POLICY | {"placement": {"constraints": ["node.id==node1"]}}})
+    scope = VolumeScope(services=["shop_db"])
+    changes, _ = plan_stack_removal(shop.view, "shop", volumes=True, scope=scope)
+
+    (request,) = (change.object.spec for change in changes if isinstance(change.object, Volume))
+    assert not parse_requested_slots(request, "node0")
+    assert parse_requested_slots(request, "node1") == {f"{shop.db.id}.1"}
+    (note,) = describe_kept_anonymous_volumes(shop.view, "shop", None, scope)
+    assert "shop_db:/data" in note
+
+
+@pytest.mark.parametrize(("features", "advice"), [([FORMER_SERVICES], "roll it back"), ([], "older release")])
+def test_note_promises_a_rollback_only_if_the_node_supports_it(features: list[str], advice: str) -> None:
+    shop = Shop()
+    node = shop.node("node0")
+    shop.commit(PutObject(replace(node, description=replace(node.description, features=features))))
+    (note,) = shop.deploy(None)
+    assert advice in note
 
 
 def test_repinned_slot_does_not_return_to_the_data_that_it_left() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 
 import structlog
@@ -34,9 +34,10 @@ RETRY_DELAY = 1.0  # seconds, for volumes that are in use
 class VolumeRemover:
     """Processes volume removal requests. `completed_ids` lists the requests fulfilled on this node, for the managers."""
 
-    def __init__(self, volumes: LocalVolumeStore) -> None:
+    def __init__(self, volumes: LocalVolumeStore, node_id: Callable[[], str]) -> None:
         self.completed_ids: tuple[str, ...] = ()
         self._volumes = volumes
+        self._node_id = node_id
         self._cached_listing: Sequence[VolumeInfo] = ()  # cache key for the next three fields, which are read often
         self._volume_names: list[str] | None = []
         self._stack_names: list[str] = []
@@ -86,7 +87,7 @@ class VolumeRemover:
 
     def _select_volumes(self, removal: Volume) -> list[str]:
         volumes = self._volumes.list()
-        if slots := parse_requested_slots(removal.spec):
+        if slots := parse_requested_slots(removal.spec, self._node_id()):
             return [volume.name for volume in volumes if is_deleted_with_slots(read_slot_volume(volume), slots)]
         if removal.spec.name.endswith("*"):
             return [volume.name for volume in volumes if removal.spec.name in _anonymous_patterns(volume)]

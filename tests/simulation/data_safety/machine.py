@@ -109,7 +109,7 @@ class SimulatedMachine:
         self.replicator.find_peer, self.replicator.clock = self._find_peer, self._clock
         await self.replicator.load()
         self._task_volumes = TaskVolumes(self.volumes, quiescer, self.replicator, lambda: self.node_id)
-        self._remover = VolumeRemover(self.volumes)
+        self._remover = VolumeRemover(self.volumes, lambda: self.node_id)
         self._last_syncs: dict[tuple[str, int], datetime] = {}
         self.is_on = True
 

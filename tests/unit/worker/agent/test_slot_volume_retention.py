@@ -12,7 +12,7 @@ from common.compose.names import VOLUMES_RENEWED_LABEL
 from common.model import Task, Volume, VolumeSpec
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
-from common.specs.anonymous_volumes import SLOTS_LABEL, attached_volume_pattern
+from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_labels
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.agent.slot_volume_retention import SlotVolumeRetention
 from worker.agent.translate import task_labels
@@ -134,17 +134,21 @@ async def test_detached_volume_stays_unless_it_is_empty(slot: Slot, writes: bool
     assert await slot.remove_history() == remaining
 
 
-@pytest.mark.parametrize(("slots", "remaining"), [("1,2", "a"), ("2", "abc")])
-async def test_removal_request_deletes_only_the_attached_series(slot: Slot, slots: str, remaining: str) -> None:
+@pytest.mark.parametrize(
+    ("slots", "remaining"), [({"1": "here", "2": "here"}, "a"), ({"2": "here"}, "abc"), ({"1": "other"}, "abc")]
+)
+async def test_removal_request_deletes_only_the_attached_series(
+    slot: Slot, slots: dict[str, str], remaining: str
+) -> None:
     await slot.update("a", "/other")
     await slot.update("bc")
     await slot.stop("c")
     await slot.remove_history()
     await slot.volumes.load_and_recover()
 
-    spec = VolumeSpec(name=attached_volume_pattern("shop_db", "s"), labels={SLOTS_LABEL: slots})
+    spec = VolumeSpec(name=attached_volume_pattern("shop_db", "s"), labels=format_slot_labels(slots))
     request = Volume(id="request", spec=spec, created_at=datetime.max.replace(tzinfo=UTC))
-    remover = VolumeRemover(slot.volumes)
+    remover = VolumeRemover(slot.volumes, lambda: "here")
     remover.set_desired(Assignments(volumes={request.id: request}), confirmed=True)
     assert await remover.process_requests()
     assert await slot.remove_history() == remaining

@@ -53,7 +53,7 @@ def test_node_reports_its_volumes_and_their_stacks() -> None:
     store: Any = FakeVolumes(
         volume("shop_a"), volume("shop_b"), volume("x", {"com.docker.stack.namespace": "blog"}), volume("y", {"a": "b"})
     )
-    remover, listing = VolumeRemover(store), store.list()
+    remover, listing = VolumeRemover(store, lambda: "node"), store.list()
     store.list = lambda: listing
     for _ in range(2):
         assert remover.describe(NodeDescription()).volume_stacks == ["blog", "shop"]
@@ -63,8 +63,8 @@ def test_node_reports_its_volumes_and_their_stacks() -> None:
 
 def test_oversized_volume_list_is_not_reported() -> None:
     store: Any = FakeVolumes(*(volume(f"{number:0250}") for number in range(900)))
-    assert VolumeRemover(store).describe(NodeDescription()).volumes is None
-    assert VolumeRemover(store).describe(NodeDescription()).volume_fingerprints is None
+    assert VolumeRemover(store, lambda: "node").describe(NodeDescription()).volumes is None
+    assert VolumeRemover(store, lambda: "node").describe(NodeDescription()).volume_fingerprints is None
 
 
 async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> None:
@@ -72,7 +72,7 @@ async def test_one_request_removes_all_older_anonymous_volumes_of_a_stack() -> N
     store: Any = FakeVolumes(
         volume("a1", anonymous), volume("b2", anonymous), volume("c3", anonymous, later), volume("shop_data")
     )
-    remover = VolumeRemover(store)
+    remover = VolumeRemover(store, lambda: "node")
     runner = asyncio.create_task(remover.run())
     spec = VolumeSpec(name=anonymous_volume_pattern("shop"), labels=STACK_LABELS)
     request_removals(remover, {"all": Volume(id="all", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
@@ -86,7 +86,7 @@ async def test_request_for_a_service_keeps_the_anonymous_volumes_of_others() -> 
     store: Any = FakeVolumes(
         *(volume(name, anonymous | {SERVICE_NAME_LABEL: f"shop_{name}"}) for name in ("web", "db"))
     )
-    remover = VolumeRemover(store)
+    remover = VolumeRemover(store, lambda: "node")
     spec = VolumeSpec(name=service_anonymous_volume_pattern("shop_web"), labels=STACK_LABELS)
     request_removals(remover, {"web": Volume(id="web", created_at=datetime(2026, 1, 2, tzinfo=UTC), spec=spec)})
     assert await remover.process_requests()
@@ -95,7 +95,7 @@ async def test_request_for_a_service_keeps_the_anonymous_volumes_of_others() -> 
 
 async def test_request_without_a_stack_matches_by_name_alone() -> None:
     store: Any = FakeVolumes(volume("shop_data"), volume("shop_other"))
-    remover = VolumeRemover(store)
+    remover = VolumeRemover(store, lambda: "node")
     runner = asyncio.create_task(remover.run())
     request_removals(
         remover,
@@ -116,7 +116,7 @@ async def test_volume_removal_is_retried_until_the_volume_is_unused(monkeypatch:
         name: Volume(id=name, created_at=at, spec=VolumeSpec(name=name, labels=STACK_LABELS))
         for name in ("free", "used", "other", "new", "never")
     }
-    remover = VolumeRemover(store)
+    remover = VolumeRemover(store, lambda: "node")
     runner = asyncio.create_task(remover.run())
     request_removals(remover, requests)
     await eventually(lambda: set(remover.completed_ids) == {"free", "other", "new", "never"})
