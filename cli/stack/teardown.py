@@ -203,8 +203,8 @@ def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, listed: list[
             lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
     for step in steps:
         if step["Kind"] == "volume":
-            removed = _wait_for_volume_removal(client, step["Name"])
-            status = ("removed", "green") if removed else ("will be removed when it is no longer in use", "yellow")
+            reason = _wait_for_volume_removal(client, name, step["Name"])
+            status = (reason, "yellow") if reason else ("removed", "green")
             lines.set_status(f"volume {step['Name']}", *status)
     lines.finish()
 
@@ -264,13 +264,18 @@ def _display_name(service: Service) -> str:
     return display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
 
 
-def _wait_for_volume_removal(client: DaemonClient, volume: str) -> bool:
-    """Return whether the volume disappeared from this node in time. Nodes that are down remove it when they return."""
+def _wait_for_volume_removal(client: DaemonClient, stack: str, volume: str) -> str:
+    """Return why this node still has the volume after the timeout, or "". Nodes that are down remove it when they return."""
     deadline = client.clock.monotonic() + VOLUME_REMOVAL_TIMEOUT
-    while client.clock.monotonic() < deadline:
+    while True:
         try:
-            client.get(object_path("volumes", volume))
+            labels = client.get(object_path("volumes", volume)).get("Labels") or {}
         except ApiError:
-            return True
+            return ""
+        if client.clock.monotonic() >= deadline:
+            break
         client.clock.sleep(REMOVAL_POLL_INTERVAL)
-    return False
+
+    if labels.get(STACK_LABEL) != stack:
+        return f"kept, because the stack did not create it: to delete it, run `shoal volume rm --cluster {volume}`"
+    return "will be removed when it is no longer in use"

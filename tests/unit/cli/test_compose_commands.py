@@ -256,3 +256,15 @@ def test_stack_diff_defaults_to_the_project(
     daemon.responses["GET /services"] = json_response([{"ID": "s1"}] if stack == "7" else [])
     assert run_command_line(["stack", "diff", *words.split()]) == 0
     assert "-    image: app:1\n+    image: app:2" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("labels", "status"), [({STACK_LABEL: "shop"}, "will be removed"), (None, "kept, because")])
+def test_down_reports_why_a_volume_remains(
+    daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], labels: object, status: str
+) -> None:
+    monkeypatch.setattr(teardown, "VOLUME_REMOVAL_TIMEOUT", 0)
+    plan = {"Steps": [{"Kind": "volume", "Name": "shop_data", "Action": "remove"}]}
+    daemon.responses[f"POST {stack_api_path('shop', 'down')}"] = json_response(plan)
+    daemon.responses["GET /volumes/shop_data"] = json_response({"Labels": labels})
+    assert run_command_line(["down", "-v", "-p", "shop"]) == 0
+    assert status in "".join(capsys.readouterr())
