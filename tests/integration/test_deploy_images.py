@@ -165,6 +165,18 @@ async def test_image_volumes_are_downloaded_once_and_only_for_a_replicated_stack
         assert (await node.resolve()).image_volumes == {"web": ["/data"]}
 
 
+@pytest.mark.parametrize("location", ["http://127.0.0.1:bad/", "http://["])
+async def test_invalid_redirect_of_the_volume_query_does_not_fail_a_deploy(location: str) -> None:
+    def redirect(request: web.Request, _: bytes) -> web.Response | None:
+        return web.Response(status=307, headers={"Location": location}) if "/blobs/" in request.path else None
+
+    async with running_node() as node:
+        digest = node.registry.index("1", amd64=b"", arm64=b"")
+        node.volumes = {"data": {"x-shoal": {"copies": 1}}}
+        node.registry.faults.append(redirect)
+        assert (await node.pin()).digest == digest
+
+
 async def test_unchanged_image_causes_no_manifest_download_even_after_a_restart() -> None:
     async with running_node() as node:
         digest = node.registry.index("1", amd64=b"", arm64=b"")

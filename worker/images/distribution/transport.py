@@ -119,7 +119,8 @@ class RegistryEndpointClient:
                     f"registry {target.origin()} redirected a {method} request with status {response.status}, which "
                     "would drop the body: use the registry's final address"
                 )
-            previous, target = target, target.join(URL(location, encoded=True))
+            previous = target
+            target = _resolve_redirect(previous, location)
             options.pop("params", None)
             if target.origin() != previous.origin():
                 options["headers"] = {k: v for k, v in options.get("headers", {}).items() if k != "Authorization"}
@@ -152,6 +153,15 @@ class RegistryEndpointClient:
             f"{target.scheme}://{host}", not is_insecure_registry(host, settings.insecure_registries)
         )
         return ssl_context_for(other, settings.registry_certs)
+
+
+def _resolve_redirect(source: URL, location: str) -> URL:
+    try:
+        target = source.join(URL(location, encoded=True))
+        _host_and_port(target.origin())  # an encoded URL is only validated on first use
+    except ValueError as error:
+        raise Unavailable(f"registry {source.origin()} sent an invalid redirect: {error}") from None
+    return target
 
 
 def unreachable_registry_error(host: str, error: Exception | None, settings: DaemonSettings) -> Unavailable:
