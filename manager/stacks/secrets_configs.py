@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common.api.parse import convert_json_object
+from common.auth import caller
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.model import Config, ConfigSpec, Secret, SecretSpec
@@ -21,6 +22,7 @@ from manager.stacks.ownership import is_owned_by_other_stack
 from manager.stacks.plan import DeployPlanStep
 from manager.stacks.spec_diff import FieldChange, diff_structs
 from manager.state.references import find_references
+from manager.state.scoped_view import view_for_caller
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 from manager.store.resource_keys import ResourceKind
@@ -76,7 +78,7 @@ def plan_secret_or_config(
             raise ComposeError(
                 f"{kind.name}s.{key}",
                 f"{kind.name} {spec.name} already exists with different content and does not belong to this stack: "
-                "choose another name or declare it as external",
+                f"{_describe_remedy(view, kind, existing)}",
             )
         changed = FieldChange(name="content", old="old content", new="new content")
         return ObjectDeployPlan(
@@ -98,6 +100,15 @@ def _can_replace(view: StoreView, kind: SecretOrConfigKind, existing: SecretOrCo
         return bool(owner)
     is_needed = any(reference.stack == owner for reference in find_references(view, kind.name, existing.id))
     return existing.pending_delete and not is_needed
+
+
+def _describe_remedy(view: StoreView, kind: SecretOrConfigKind, existing: SecretOrConfig) -> str:
+    remedy = "choose another name or declare it as external"
+    owner = existing.spec.labels.get(STACK_LABEL)
+    is_visible = view_for_caller(view, caller.current_caller()).get(kind.object_type, existing.id) is not None
+    if owner and is_visible:
+        remedy += f". Only stack {owner} can change it"
+    return remedy
 
 
 def mark_superseded(file: Any) -> Any:

@@ -67,8 +67,10 @@ def _find_second_data_stores(
                 yield ComposeError(
                     f"services.{key}",
                     f"{writer} already writes to volume {mount.source}, and a second data store would corrupt it. "
-                    f"For separate data, give the volume another `name` in stack {stack} only, with an override file or "
-                    "a variable. To share the data, declare the volume with only its `name` and `external: true`",
+                    f"For new, empty data, give the volume another `name` in stack {stack} only, with an override file "
+                    f"or a variable. If the data belongs to stack {stack}, do that in the other stack instead, or remove "
+                    "that stack with `shoal down`, without -v. To allow both writers, declare the volume with only its "
+                    "`name` and `external: true`",
                 )
 
 

@@ -58,6 +58,7 @@ async def test_only_the_owner_changes_content_and_nothing_outlasts_both(manager:
     await manager.post(STAGING, sharing_project())
     _, message = await manager.expect_error("POST", STAGING, sharing_project(b"a=2"))
     assert "does not belong to this stack" in message
+    assert "Only stack shop can change it" in message
     await manager.post(SHOP, sharing_project(b"a=2"))
     assert owners(manager) == ["shop"] * 3
 
@@ -157,3 +158,20 @@ async def test_external_volume_deployed_service_and_rollback_are_not_refused(man
     await deploy(manager, {"web": service()}, "staging")
     await manager.settle()
     await manager.post(f"{STAGING}/rollback", None, to="2")
+
+
+@pytest.mark.parametrize("removes_staging", [False, True])
+async def test_refusal_explains_how_the_first_stack_gets_its_data_back(manager: Api, removes_staging: bool) -> None:
+    production = project(database(), volumes={"data": NAMED})
+    await manager.post(SHOP, production)
+    await manager.post(f"{SHOP}/down", {})
+    await manager.post(STAGING, production)
+    await manager.settle()
+    _, message = await manager.expect_error("POST", SHOP, production)
+    assert "If the data belongs to stack shop" in message
+
+    if removes_staging:
+        await manager.post(f"{STAGING}/down", {})
+    else:
+        await deploy(manager, database(), "staging", volumes={"data": {"name": "staging-data"}})
+    await manager.post(SHOP, production)
