@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, Volume
+from common.model.feature_gates import FORMER_SERVICES
 from common.model.slot_pin import AnonymousVolume
 from common.project_paths import display_path, project_volume_name
 from common.volume_inheritance import can_inherit
@@ -87,14 +88,14 @@ def describe_kept_anonymous_volumes(
     for node, volume in _find_reported_volumes(view, stack):
         if named is not None and volume.service_name not in named:
             continue
-        if volume.service_name in deleted and _is_attached(node, volume, *deleted[volume.service_name]):
+        if volume.service_name in deleted and _is_deleted(node, volume, *deleted[volume.service_name]):
             continue
         mounts.add(f"{volume.service_name}:{volume.path}")
         nodes.add(node_name(node))
 
     if mounts:
         yield (
-            f"keeping anonymous volumes that no enabled service uses ({summarize_names(sorted(mounts))}): to delete the unused ones, "
+            f"keeping anonymous volumes ({summarize_names(sorted(mounts))}): to delete the unused ones, "
             f"run `shoal volume prune --filter label={STACK_LABEL}={stack}` on {summarize_names(sorted(nodes))}"
         )
 
@@ -123,6 +124,8 @@ def _find_attached_mounts(view: StoreView, service: Service) -> set[tuple[str, i
     return {(slots[str(slot)], slot, path) for slot in paths for path in paths[slot]}
 
 
-def _is_attached(node: Node, volume: AnonymousVolume, service: Service, mounts: set[tuple[str, int, str]]) -> bool:
+def _is_deleted(node: Node, volume: AnonymousVolume, service: Service, mounts: set[tuple[str, int, str]]) -> bool:
+    if FORMER_SERVICES not in node.description.features:
+        return False  # its release ignores a request for attached volumes
     is_mounted = (node.id, volume.slot, volume.path) in mounts
     return is_mounted and can_inherit(service, volume.service_id, volume.spec_version)

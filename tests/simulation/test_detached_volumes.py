@@ -161,10 +161,13 @@ def test_down_keeps_the_volume_that_a_slot_left_on_another_node() -> None:
 
 
 @pytest.mark.parametrize(("features", "advice"), [([FORMER_SERVICES], "roll it back"), ([], "older release")])
-def test_note_promises_a_rollback_only_if_the_node_supports_it(features: list[str], advice: str) -> None:
+def test_notes_promise_only_what_the_node_supports(features: list[str], advice: str) -> None:
     shop = Shop()
     node = shop.node("node0")
     shop.commit(PutObject(replace(node, description=replace(node.description, features=features))))
+    kept = [*describe_kept_anonymous_volumes(shop.view, "shop", None, VolumeScope(services=["shop_db"]))]
+    assert bool(kept) == (not features)
+
     (note,) = shop.deploy(None)
     assert advice in note
 
