@@ -100,7 +100,8 @@ class _ReplacementFinder:
     def _find_replacements(self, service: str, old: DataMount) -> Iterator[_Replacement]:
         """Yield the new path that covers the old target, or else those that stand in for parts of it."""
         if path := self._find_empty_path(service, old.target):
-            yield self._build_replacement(service, old, path)
+            if not self._has_moved_within_mount(service, old, path):
+                yield self._build_replacement(service, old, path)
             return
         if self._is_still_mounted(service, old):
             return  # a mount that is added inside it is not a rename
@@ -109,6 +110,14 @@ class _ReplacementFinder:
             if self._replaces_part(old, new) and (path := self._find_empty_path(service, new.target)):
                 # `moved_from` would put the data at the wrong depth.
                 yield _Replacement(service, old, self._deployed_path(old), path, can_move=False)
+
+    def _has_moved_within_mount(self, service: str, old: DataMount, path: str) -> bool:
+        """Return whether the service saw the volume at `path` in an outer mount, such as `.`, and now sees it at its new path."""
+        new_path = self._moves.current_path(old.root)
+        if not new_path or _target_of(self._find_covering_mount(service, old.target)) == old.target:
+            return False
+        target = _join(old.target, posixpath.relpath(f"/{new_path}", f"/{path}"))
+        return DataMount(service, target, old.root, old.subpath) in self._after[service]
 
     def _deployed_path(self, mount: DataMount) -> str:
         return _join(self._moves.deployed_path(mount.root), mount.subpath)

@@ -84,3 +84,10 @@ def test_a_rollback_keeps_later_data_mounted_but_not_later_code(tmp_path, deploy
         "/app/data": "path.data content",
     }
     assert note.startswith("./src returns")
+
+
+def test_a_path_can_move_inside_the_mounted_project(tmp_path):
+    deployed = after(plan(checkout(tmp_path, APP | DB)))
+    checkout(tmp_path, APP | {"db": ["./var/db:/data"]}, extra="x-shoal: {paths: {./var/db: {moved_from: ./data}}}")
+    moved = plan(tmp_path, deployed, check=lambda request: {"Usage": WRITTEN})
+    assert mounts_of(moved, "app") == {"/app": "path. content", "/app/var/db": "path.data content"}
