@@ -72,15 +72,25 @@ def check_moves_respected(view: StoreView, name: str, project: Sections) -> None
     users: dict[str, set[str]] = {}
     for mount in mounts:
         users.setdefault(mount.moved_to or mount.stored, set()).add(mount.service)
-    assigned = assign_volumes(histories, users, {mount.moved_to: mount.stored for mount in mounts if mount.moved_to})
 
     stack = find_stack(view, name)
     deployed = {*_volume_mounts(stack.current_revision.project)} if stack else set()
+    histories = _with_reverted_moves(histories, deployed)
+    assigned = assign_volumes(histories, users, {mount.moved_to: mount.stored for mount in mounts if mount.moved_to})
     for mount in mounts:
         if mount.moved_to or mount in deployed:
             continue
         if problem := _describe_wrong_volume(mount.stored, assigned):
             raise DeployRejected([ComposeError(f"services.{mount.service}.volumes", problem)])
+
+
+def _with_reverted_moves(
+    histories: dict[str, PathHistory], deployed: Collection[_VolumeMount]
+) -> dict[str, PathHistory]:
+    """Return each volume that is only mounted at its original path to that path. Older clients do not mark a reverted move."""
+    moved = {mount.stored for mount in deployed if mount.moved_to}
+    unmoved = {mount.stored for mount in deployed if mount.stored in histories} - moved
+    return histories | {stored: histories[stored].with_owner(original_path(stored)) for stored in unmoved}
 
 
 def _describe_wrong_volume(path: str, assigned: dict[str, str]) -> str:

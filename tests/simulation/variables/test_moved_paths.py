@@ -113,3 +113,11 @@ def test_older_client_cannot_mount_the_wrong_volume(moved: Checkout) -> None:
         assert "now belongs to ./b" in moved.shoal("up --wait", 1)
         assert deploy(moved, db="a") == ["a"]
         assert deploy(moved, MOVE, db="b") == ["a"]
+
+
+def test_older_client_can_use_both_paths_after_it_reverts_a_move(moved: Checkout) -> None:
+    with older_client():
+        assert deploy(moved, db="a") == ["a"]
+        assert deploy(moved, renamed="a") == ["a"]
+        assert deploy(moved, renamed="a", cache="b") == ["a", "b"]
+    assert deploy(moved, renamed="a", cache="b") == ["a", "b"]
