@@ -216,6 +216,8 @@ class GenerationPlanner:
             has_owners=sys.platform == "linux" and content.policy != DATA,
             tracking=tracking._replace(senders={CONTENT_NAME: tracking.checkout}),
         )
+        if source.path in self.deployed.volumes:
+            manifest = manifest.with_mount_points(encode_name(f"{CONTENT_NAME}/{each}") for each in source.nested)
         return NextFiles(listing, manifest, digest)
 
     def _read_tracking(self, source: PathSource, listing: Listing) -> FileTracking:

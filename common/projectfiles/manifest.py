@@ -18,6 +18,7 @@ TRACKING_NAME = "tracking.json"  # separate, because version 0.3.0 rejects a man
 FOLLOWED_CHECKOUT = "followed"
 # Marks an entry of `FileTracking.untracked` that matches no file. Earlier versions would reject another field.
 _REPOSITORY_PREFIX = "repository:"
+_MOUNT_POINT_PREFIX = "mount:"  # likewise, in `FilesManifest.kept`
 _IGNORE_FILE = ".gitignore"
 _MAX_IGNORE_FILE_SIZE = 1 << 18  # bytes
 
@@ -67,6 +68,14 @@ class FilesManifest(NamedTuple):
     kept: Sequence[str] = ()
     has_owners: bool = True
     tracking: FileTracking = FileTracking()
+
+    @property
+    def mount_points(self) -> list[str]:
+        """The encoded names that other volumes cover. Their files stay for the tasks that do not mount those volumes yet."""
+        return [name.removeprefix(_MOUNT_POINT_PREFIX) for name in self.kept if name.startswith(_MOUNT_POINT_PREFIX)]
+
+    def with_mount_points(self, names: Iterable[str]) -> FilesManifest:
+        return self._replace(kept=[*self.kept, *(_MOUNT_POINT_PREFIX + name for name in names)])
 
     def encode(self) -> bytes:
         """Return the content of MANIFEST_NAME, which omits `tracking`."""

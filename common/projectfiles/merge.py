@@ -38,12 +38,18 @@ class DeliveredFiles(NamedTuple):
     - `offered`: the project's last version of files that are the application's.
     - `unverified`: the names in `written` that version 0.2.0 recorded. It also claimed files of the application.
     - `manifest`: that of the last delivery.
+    - `inherited`: the untracked files in `written` that came from the volume of `.`. No manifest protects them from a rollback.
     """
 
     written: Listing = {}
     offered: Listing = {}
     unverified: Collection[str] = ()
     manifest: FilesManifest = FilesManifest()
+    inherited: Collection[str] = ()
+
+    def list_protected(self, manifest: FilesManifest) -> set[str]:
+        """Return the files and directories that a delivery with `manifest` does not delete."""
+        return {*map(decode_name, (*manifest.kept, *manifest.mount_points)), *self.inherited}
 
 
 class CurrentFiles(Protocol):
@@ -115,7 +121,7 @@ class _MergePlanner:
         self._tracking = manifest.tracking
         self._status = GitStatus(manifest)
         self._former_status = GitStatus(delivered.manifest)
-        self._kept = {decode_name(name) for name in manifest.kept}
+        self._kept = delivered.list_protected(manifest)
         self._formerly_kept = {decode_name(name) for name in delivered.manifest.kept}
         self._missing = sorted(delivered.written.keys() - project.keys())
         self._changed = sorted(name for name, entry in project.items() if entry != self._last_version(name))

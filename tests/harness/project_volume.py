@@ -41,6 +41,7 @@ class ProjectVolume:
         self.content = self.root / "content"
         self.checkout = directory / "project/app"
         self.deployed = DeployedContent()
+        self.nested: Listing = {}
         self.warnings = ""
         self.blockers: list[str] = []
         self.paths = DeployedPaths(volumes=["app"])
@@ -92,7 +93,7 @@ class ProjectVolume:
         return notes
 
     def send(self, policy: str = AUTOMATIC) -> str:
-        source = PathSource("app", str(self.checkout), "volumes", policy, {}, self.deployed, "shop_path.app")
+        source = PathSource("app", str(self.checkout), "volumes", policy, self.nested, self.deployed, "shop_path.app")
         paths = self.paths._replace(tags=[path.name for path in self._images.iterdir()])
         planner = GenerationPlanner("shop", paths, "registry", self._check, self.is_followed)
         content = choose_read_only_content(source) if self.is_read_only else choose_volume_content(source)

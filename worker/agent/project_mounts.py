@@ -85,7 +85,7 @@ class ProjectMountPreparer:
             return
 
         user, accounts = await self._find_users(container)
-        volumes.sort(key=lambda point: is_root_volume(point.name))  # its delivery removes the files of new paths
+        volumes.sort(key=lambda point: is_root_volume(point.name))  # its delivery changes the source of a split
         for point in volumes:
             root_accounts = _accounts_at(point, accounts) if user.uid == ROOT.uid else None
             await self._prepare_volume(container, point, user if point.rw else ROOT, root_accounts)

@@ -18,7 +18,6 @@ from common.projectfiles.listing import (
     SYMLINK,
     FileEntry,
     Listing,
-    decode_name,
     encode_name,
     has_files,
     is_inside_any,
@@ -26,6 +25,7 @@ from common.projectfiles.listing import (
 )
 from common.projectfiles.manifest import FilesManifest
 from common.projectfiles.merge import DeliveredFiles, MergePlan, plan_merge
+from common.projectfiles.tracking import GitStatus
 from worker.runtime.syscalls import lstat_without_symlinks, open_directory, open_regular_file_in_root, syncfs
 from worker.volumes.project_index import list_image
 from worker.volumes.project_record import (
@@ -169,12 +169,14 @@ class _Delivery:
         """Give up the files that are the application's from now on."""
         if self._policy == SEED:
             return DeliveredFiles(offered=self._project)
-        kept = {*map(decode_name, self._manifest.kept), *plan.unverified}
+        kept = files.list_protected(self._manifest).union(plan.unverified)
         offered = {name: entry for name, entry in files.offered.items() if name in self._project}
         offered |= {name: self._project[name] for name in plan.equal}
         retained = (name for name in files.written if name in self._project or is_inside_any(name, kept))
         written = {name: files.written[name] for name in retained if name not in offered}
-        return DeliveredFiles(written, offered, files.unverified, self._manifest)
+        status = GitStatus(self._manifest)
+        inherited = [name for name in files.inherited if name not in self._project or status.is_untracked(name)]
+        return DeliveredFiles(written, offered, files.unverified, self._manifest, inherited)
 
     def _directory_mode(self, name: str) -> int:
         return _EMPTY_DIRECTORY_MODE if self._opens_directories else self._project[name].mode

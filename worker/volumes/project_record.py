@@ -52,6 +52,7 @@ class StoredDeliveryRecord(msgspec.Struct, frozen=True):
     has_owners: bool = True
     is_root_only: bool = False
     manifest: FilesManifest = FilesManifest()
+    inherited: list[str] = []
 
 
 class DeliveryJournal(msgspec.Struct, frozen=True):
@@ -86,6 +87,7 @@ def read_record(root: int) -> DeliveryRecord:
             decode_listing(stored.offered),
             {*map(decode_name, unverified)},
             stored.manifest,
+            {*map(decode_name, stored.inherited)},
         )
         record = DeliveryRecord(
             stored.image,
@@ -120,7 +122,8 @@ def _apply_journal(root: int, record: DeliveryRecord, journal: DeliveryJournal) 
     # The manifest does not describe the files that this delivery has added.
     manifest = record.files.manifest
     added = {*map(encode_name, written.keys() - record.files.written.keys())}.intersection(journal.untracked)
-    files = DeliveredFiles(written, offered, unverified, manifest._replace(kept=[*manifest.kept, *sorted(added)]))
+    manifest = manifest._replace(kept=[*manifest.kept, *sorted(added)])
+    files = DeliveredFiles(written, offered, unverified, manifest, record.files.inherited)
     return record._replace(image=journal.image, files=files, is_complete=False)
 
 
@@ -136,6 +139,7 @@ def write_record(root: int, record: DeliveryRecord) -> None:
         has_owners=record.has_owners,
         is_root_only=record.is_root_only,
         manifest=record.files.manifest,
+        inherited=sorted(map(encode_name, record.files.inherited)),
     )
     write_json(root, RECORD_NAME, stored)
 

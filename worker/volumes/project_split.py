@@ -30,7 +30,7 @@ from common.projectfiles.listing import (
 from common.projectfiles.merge import DeliveredFiles
 from common.projectfiles.tracking import GitStatus
 from worker.runtime.syscalls import open_directory, open_regular_file_in_root, syncfs
-from worker.volumes.project_record import create_file, read_record, write_json
+from worker.volumes.project_record import create_file, read_record, write_json, write_record
 from worker.volumes.project_tree import ProjectTree, find_status, open_parent, read_json
 
 SPLITS_NAME = "splits.json"  # next to the content of the volume of `.`, so that a restore keeps both consistent
@@ -122,11 +122,22 @@ class _SplitCopier:
         self._copy_changes(written)
 
         if self._split.needs_delivered_files:
-            for name in sorted(files.keys() - written.keys()):
-                if self._is_left_behind(name):
-                    self._copy_file(name)
+            self._copy_delivered_files(sorted(filter(self._is_left_behind, files.keys() - written.keys())))
             self._copy_application_directories()
         return PathSplit(self._split.path, copied={encode_name(name): stamp for name, stamp in self._copied.items()})
+
+    def _copy_delivered_files(self, names: list[str]) -> None:
+        """Record the untracked ones as delivered, so that the checkout that has them can still update them."""
+        inherited = {}
+        for name in names:
+            self._copy_file(name)
+            if self._source.git_status.is_untracked(self._source_name(name)):
+                inherited[name] = self._source.delivered.written[self._source_name(name)]
+
+        if inherited:
+            record = read_record(self._target.root)
+            files = record.files._replace(written=record.files.written | inherited, inherited=set(inherited))
+            write_record(self._target.root, record._replace(files=files))
 
     def _copy_changes(self, written: dict[str, FileStamp]) -> None:
         changed = [name for name, stamp in written.items() if stamp != self._copied.get(name)]

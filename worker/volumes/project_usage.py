@@ -74,4 +74,6 @@ def _has_other_files(root: int, top: str, delivered: Listing) -> bool:
 def _is_all_tracked(files: DeliveredFiles, delivered: Listing) -> bool:
     if delivered and not files.manifest.tracking.checkout:  # versions before 0.4.0 did not record it
         return False
+    if not delivered.keys().isdisjoint(files.inherited):
+        return False
     return not any(map(GitStatus(files.manifest).is_untracked, delivered))

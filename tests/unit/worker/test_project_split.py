@@ -5,7 +5,8 @@ from contextlib import closing
 
 import pytest
 
-from common.projectfiles.usage import is_unwritten
+from common.projectfiles.listing import EMPTY_DIRECTORY
+from common.projectfiles.usage import DELIVERED, is_unwritten
 from tests.harness.project_volume import ProjectVolume, write_files
 from worker.volumes import project_content, project_split
 from worker.volumes.project_split import PathSplit, begin_split, copy_split_files
@@ -62,6 +63,31 @@ def test_a_file_that_changed_in_both_volumes_keeps_both_versions(root, data):
     assert start_task(root, data) == ["content/db"]
     assert data.files() == {"db": "newer", "upload": "late"}
     assert root.files()["data/db"] == "old"
+
+
+@pytest.mark.parametrize("tracked", [{}, {"config": "1"}])
+def test_an_untracked_file_can_be_updated_after_a_clone_has_added_its_path(root, data, tracked):
+    root.deploy({"data/key": "1"})
+    data.ignore("key")
+    start_task(root, data, tracked)
+    first = data.deployed
+    assert inspect_usage(data.root) == DELIVERED
+
+    data.deploy({**tracked, "key": "2"})
+    assert data.files()["key"] == "2"
+    data.roll_back(first)
+    assert "key" in data.files()
+
+
+def test_old_tasks_keep_the_files_of_a_new_path(root):
+    root.deploy({"main": "1", "src/code": "1"})
+    root.nested = {"src": EMPTY_DIRECTORY}
+    assert "deleting" not in root.deploy({"main": "2", "src/code": "2"})
+    assert root.files() == {"main": "2", "src/code": "1"}
+
+    root.nested = {}
+    root.deploy({"main": "3"})
+    assert root.files() == {"main": "3"}
 
 
 def test_an_existing_volume_receives_nothing(root, data):
