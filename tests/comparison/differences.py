@@ -57,6 +57,9 @@ def dependency_is_not_started(check: Check, node: NodeHistory) -> bool:
 
 
 def undeployed_service_is_an_error(check: Check, node: NodeHistory) -> bool:
+    has_services = any(map(node.command.is_in_project, node.before.services))
+    if node.command.verb == "start" and not has_services:
+        return check.shoal == 1
     is_undeployed = bool(node.command.named - node.before.services)
     return node.command.verb in ("start", "restart") and is_undeployed and check.shoal == 1
 
@@ -95,6 +98,12 @@ def unchanged_service_is_not_renewed(check: Check, node: NodeHistory) -> bool:
         return False
     previous = node.before.running.get(check.service)
     return previous is None or previous[0].root == node.now.running[check.service][0].root
+
+
+def run_keeps_data_of_dependency(check: Check, node: NodeHistory) -> bool:
+    """Compose gives a dependency new anonymous volumes if `run` recreates it."""
+    is_dependency = node.command.verb == "run" and check.service in node.command.dependencies
+    return is_dependency and _sees_own_anonymous_volume(check, node) and node.was_attached(check.token)
 
 
 def detached_volume_returns(check: Check, node: NodeHistory) -> bool:
@@ -159,42 +168,28 @@ DIFFERENCES = (
         diverges=True,
     ),
     Difference(
-        dependent_is_removed, ("state",), "stacks.md", "That service and those that depend on it", diverges=True
-    ),
-    Difference(
-        undeployed_service_is_an_error,
-        ("exit code",),
-        "compose-commands.md",
-        "They fail if a named service is not deployed.",
-    ),
-    Difference(
         orphan_can_be_named,
         ("exit code", "state"),
         "compose-commands.md",
         "An orphan can also be named.",
         diverges=True,
     ),
-    Difference(custom_name_is_kept, ("stored data",), "stacks.md", "Those of them named `STACK_…`"),
+    Difference(
+        dependent_is_removed, ("state",), "stacks.md", "That service and those that depend on it", diverges=True
+    ),
     Difference(
         dependency_is_not_started,
         ("exit code", "state"),
         "compose-commands.md",
-        "They do not start its dependencies",
+        "They do not start dependencies",
         diverges=True,
     ),
     Difference(
-        volume_of_other_stack_is_kept,
-        ("stored data",),
+        undeployed_service_is_an_error,
+        ("exit code",),
         "compose-commands.md",
-        "It keeps volumes that another stack created.",
+        "They fail if a named service is not deployed, and `start` also if none is.",
     ),
-    Difference(
-        volume_that_service_does_not_use_is_kept,
-        ("stored data",),
-        "compose-commands.md",
-        "With names, it deletes only those that the deployed services mount.",
-    ),
-    Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),
     Difference(
         run_keeps_deployed_dependency,
         ("image", "environment", "mount", "visible data"),
@@ -202,6 +197,7 @@ DIFFERENCES = (
         "Unchanged; use `shoal up SERVICE`",
         diverges=True,
     ),
+    Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),
     Difference(
         other_files_need_confirmation,
         ("refusal",),
@@ -218,6 +214,9 @@ DIFFERENCES = (
         unchanged_service_is_not_renewed, ("visible data",), "compose-commands.md", "`-V` skips unchanged services"
     ),
     Difference(
+        run_keeps_data_of_dependency, ("visible data",), "stack-services.md", "Anonymous volumes survive updates"
+    ),
+    Difference(
         detached_volume_returns, ("visible data",), "stack-services.md", "each slot gets its latest volume back"
     ),
     Difference(
@@ -228,6 +227,19 @@ DIFFERENCES = (
         ("stored data",),
         "stacks.md",
         "detached volumes, and those of inactive profiles, orphans and other services",
+    ),
+    Difference(custom_name_is_kept, ("stored data",), "stacks.md", "Those of them named `STACK_…`"),
+    Difference(
+        volume_of_other_stack_is_kept,
+        ("stored data",),
+        "compose-commands.md",
+        "It keeps volumes that another stack created.",
+    ),
+    Difference(
+        volume_that_service_does_not_use_is_kept,
+        ("stored data",),
+        "compose-commands.md",
+        "With names, it deletes only those that the deployed services mount.",
     ),
     Difference(
         attached_volume_is_deleted,
