@@ -136,7 +136,7 @@ class _SplitCopier:
 
         if inherited:
             record = read_record(self._target.root)
-            files = record.files._replace(written=record.files.written | inherited, inherited=set(inherited))
+            files = record.files._replace(written={**record.files.written, **inherited}, inherited=set(inherited))
             write_record(self._target.root, record._replace(files=files))
 
     def _copy_changes(self, written: dict[str, FileStamp]) -> None:
