@@ -1,10 +1,15 @@
 """Tests how a node decides whether an application has written to a project volume."""
 
+import asyncio
+from unittest.mock import AsyncMock
+
 import pytest
 
 from common.project_paths import SEED
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, WRITTEN
+from common.protocol.project_files_api import CheckFilesRequest
 from tests.harness.project_volume import ProjectVolume, write_files
+from worker.api.projects import files as files_api
 from worker.volumes import project_usage
 from worker.volumes.project_record import RECORD_NAME
 from worker.volumes.project_usage import inspect_usage
@@ -63,3 +68,16 @@ def test_a_subpath_must_stay_in_the_volume(volume, subpath):
 def test_a_large_volume_is_not_read(volume, monkeypatch, limit):
     monkeypatch.setattr(project_usage, limit, 2)
     assert inspect_usage(volume.root) == UNKNOWN
+
+
+async def test_usage_is_unknown_if_the_node_does_not_respond(monkeypatch):
+    async def never_respond(*arguments):
+        yield await asyncio.Future()
+
+    monkeypatch.setattr(files_api, "post_to_node", never_respond)
+    monkeypatch.setattr(files_api, "USAGE_TIMEOUT", 0.01)
+    manager = AsyncMock()
+    manager.call.return_value = b'{"node_id": "frozen", "host": "node2"}'
+    store = files_api.ProjectFileStore(None, None, None, None, manager, None, lambda: "local")
+    response = await store.check("shop", CheckFilesRequest(volume="shop_path.app", files={}, usage_of=""))
+    assert response.usage == UNKNOWN

@@ -38,6 +38,7 @@ from worker.volumes.project_check import check_image, check_volume, stream_combi
 from worker.volumes.project_index import CHANGES_NAME, INDEX_NAME, select_changed_entries, stream_indexed_layer
 
 DIRECTORY_LOOKUP_TIMEOUT = 5.0  # seconds per node
+USAGE_TIMEOUT = 30.0  # seconds
 
 
 @dataclass(eq=False)
@@ -128,7 +129,17 @@ class ProjectFileStore:
             return CheckFilesResponse()  # without a primary, other nodes may have other data
         if node is None or node.node_id == self.local_node_id():
             return await check_local_volume(self.volumes, request)
+        return await self._check_on_node(node, request)
 
+    async def _check_on_node(self, node: NodeLocation, request: CheckFilesRequest) -> CheckFilesResponse:
+        if request.usage_of is None:
+            return await self._forward_check(node, request)
+        try:
+            return await asyncio.wait_for(self._forward_check(node, request), USAGE_TIMEOUT)
+        except TimeoutError:
+            return CheckFilesResponse()  # the usage is unknown
+
+    async def _forward_check(self, node: NodeLocation, request: CheckFilesRequest) -> CheckFilesResponse:
         try:
             async with aclosing(post_to_node(self.pool, node, CHECK_LOCAL_FILES_PATH, request)) as lines:
                 return msgspec.json.decode(b"".join([line async for line in lines]), type=CheckFilesResponse)
