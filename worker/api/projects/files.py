@@ -135,7 +135,8 @@ class ProjectFileStore:
         if request.usage_of is None:
             return await self._forward_check(node, request)
         try:
-            return await asyncio.wait_for(self._forward_check(node, request), USAGE_TIMEOUT)
+            async with asyncio.timeout(USAGE_TIMEOUT):
+                return await self._forward_check(node, request)
         except TimeoutError:
             return CheckFilesResponse()  # the usage is unknown
 
