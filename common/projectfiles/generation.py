@@ -147,6 +147,10 @@ class GenerationPlanner:
         files = self._describe_checkout(source, content, listing, digest).with_tracking(is_missing=True)
         files, comparison = self._compare_with_history(source, files)
         is_file = CONTENT_NAME in comparison.removals
+        if (is_file or CONTENT_NAME in comparison.conflicts) and not content.reason:
+            self.notes.append(
+                f"{display_path(source.path)} is not in this commit, but stays deployed while it is mounted"
+            )
         if is_file or comparison.conflicts or not (comparison.has_tracking and comparison.removals):
             return ""
         self.notes += describe_comparison(source.path, source.policy, comparison)

@@ -403,3 +403,14 @@ def test_lfs_pointer_is_reported_without_stopping_a_script(volume):
     volume.up()
     assert "LFS pointers: ./app/logo" in volume.warnings
     assert not volume.blockers
+
+
+def test_a_deploy_reports_that_a_deleted_file_stays_mounted(volume):
+    shutil.rmtree(volume.checkout)
+    volume.checkout.write_text("setting=1")
+    volume.commit()
+    volume.up()
+    volume.checkout.unlink()
+    volume.commit()
+    assert "./app is not in this commit, but stays deployed" in volume.up()
+    assert volume.content.read_text() == "setting=1"
