@@ -10,15 +10,12 @@ from typing import Any
 from common.compose.names import Sections
 from common.project_paths import (
     CONTENT_NAME,
-    CONTENT_POLICY_LABEL,
-    DATA,
     DATA_PATH,
     PATH_KIND_LABEL,
-    SEED,
     display_path,
-    path_below,
 )
 from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, Mount, is_path_mount, service_mounts
+from manager.state.later_volumes import find_nested_target, holds_only_data
 
 
 def include_later_volumes(
@@ -37,7 +34,7 @@ def include_later_volumes(
             nested = _nest_mount(outer, path, inner)
             if not nested or any(posixpath.normpath(mount["target"]) == nested["target"] for mount in mounts):
                 continue
-            if inner["volume"]["labels"].get(CONTENT_POLICY_LABEL, DATA) in (DATA, SEED):
+            if holds_only_data(inner["volume"]["labels"]):
                 mounts.append(nested)
                 project["volumes"][inner["source"]] = current["volumes"].get(inner["source"], {})
             else:
@@ -64,13 +61,12 @@ def _list_data_mounts(project: Sections) -> Iterator[tuple[str, Mount]]:
 
 def _nest_mount(outer: Mount, path: str, inner: Mount) -> Mount:
     """Return a mount of the path's volume at its place in `outer`, or {} if `outer` does not show it through the volume of `.`."""
-    outer_path = path_below(CONTENT_NAME, outer["volume"].get("subpath", "")) or "."
-    relative = path_below(outer_path, path)
-    if outer[PATH_KEY] != "." or not relative:
+    target = find_nested_target(outer["target"], outer["volume"].get("subpath", ""), path)
+    if outer[PATH_KEY] != "." or not target:
         return {}
     return {
         **inner,
-        "target": posixpath.normpath(posixpath.join(outer["target"], relative)),
+        "target": target,
         "read_only": outer.get("read_only", False),
         "volume": {**inner["volume"], "subpath": CONTENT_NAME},
     }

@@ -204,7 +204,7 @@ def describe_working_version(view: StoreView, service: Service) -> UpdateFallbac
     if state in ("rollback_started", "rollback_paused") or (is_asleep and not is_update_paused(service)):
         return UpdateFallback(spec_version=version)
 
-    tasks = [task for task in view.find(Task, "service", service.id) if _has_current_version(service, task)]
+    tasks = [task for task in view.find(Task, "service", service.id) if has_current_version(service, task)]
     live = [task for task in tasks if should_task_run(task)]
     is_proven = is_marked_stable(view, service) or state == "rollback_completed"
     is_expected_to_run = bool(live) or service.stopped or state == "updating"
@@ -237,7 +237,7 @@ def _open_ports(view: StoreView, service: Service, task: Task) -> list[str]:
     return [port_key(port) for port in ingress if port.target_port not in closed]
 
 
-def _has_current_version(service: Service, task: Task) -> bool:
+def has_current_version(service: Service, task: Task) -> bool:
     return task.spec_version == service.spec_version or not is_version_outdated(service, task.spec_version.index)
 
 

@@ -91,3 +91,9 @@ def test_a_path_can_move_inside_the_mounted_project(tmp_path):
     checkout(tmp_path, APP | {"db": ["./var/db:/data"]}, extra="x-shoal: {paths: {./var/db: {moved_from: ./data}}}")
     moved = plan(tmp_path, deployed, check=lambda request: {"Usage": WRITTEN})
     assert mounts_of(moved, "app") == {"/app": "path. content", "/app/var/db": "path.data content"}
+
+
+def test_a_reverted_commit_keeps_later_data_mounted(tmp_path, deployed):
+    added = plan(checkout(tmp_path, APP | DB), deployed, check=reporting(TRACKED))
+    reverted = plan(checkout(tmp_path, APP), after(added), check=reporting(WRITTEN))
+    assert mounts_of(reverted, "app") == {"/app": "path. content", "/app/data": "path.data content"}
