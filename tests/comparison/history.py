@@ -50,8 +50,9 @@ class NodeHistory:
         self.command = command
         self.docker_result = docker_result
         self.result = result
+        is_skipped = command.verb == "down" and bool(command.named) and command.named.isdisjoint(self.before.services)
         for name, token in self.tokens.items():
-            if result.code == 0 and command.is_in_project(token.service):
+            if result.code == 0 and not is_skipped and command.is_in_project(token.service):
                 token.later_commands.append(command)
                 token.is_discarded |= (
                     "-v" in command.flags and token.service in command.selected and self.was_attached(name)

@@ -1,6 +1,7 @@
 """Performs the steps of a sequence on all targets, and compares each node with Docker after every step."""
 
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -22,6 +23,10 @@ from worker.agent.volume_removal import RETRY_DELAY
 # Nodes delete anonymous volumes after the command has returned. There is no event to wait for if they rightly delete nothing.
 DELETION_WINDOW = 2 * RETRY_DELAY
 SETTLE_TIMEOUT = 5  # seconds for a node to finish in the background, on an idle machine
+
+
+class BrokenOracleError(Exception):
+    """Compose has removed the network of a stopped container, which Docker then cannot start."""
 
 
 class MismatchError(Exception):
@@ -116,6 +121,8 @@ class SequenceRunner:
         self._counts[f"step: compose {command.describe_kind()}"] += 1
         with ThreadPoolExecutor() as pool:
             expected, *results = pool.map(partial(self._run_command, arguments), self._targets)
+        if expected.code and re.search("network [0-9a-f]{64} not found", expected.output):
+            raise BrokenOracleError
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
         if "-v" in command.flags:
@@ -189,6 +196,9 @@ def run_steps(targets: Sequence[Target], steps: Sequence[str], log: Callable[[st
             runner.run_step(step)
     except MismatchError as error:
         outcome.error = error
+    except BrokenOracleError:
+        outcome.performed.pop()
+        outcome.counts["sequence ended early: Docker lost a network"] += 1
     runner.clean_up()
     return outcome
 
