@@ -147,7 +147,9 @@ class TaskVolumes:
     def _find_writers_through_root(self, name: str) -> Iterator[Container]:
         """Yield the containers that predate a project path's volume, and still have that path in the volume of `.`."""
         root = root_volume_around(name)
-        for writer in self._quiescer.find_writers(root) if root in self._volumes.names() else ():
+        if not root or root not in self._volumes.names():
+            return
+        for writer in self._quiescer.find_writers(root):
             if all(point.name != name for point in writer.record.mounts):
                 yield writer
 
