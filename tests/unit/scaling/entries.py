@@ -109,6 +109,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "Deployment.project[]": lambda n: (f"v{n}", {"image": "busybox"}),
     "Deployment.project[][]": lambda n: (f"x-v{n}", "x"),
     "Deployment.images": lambda n: (f"v{n}", {"Digest": digest(n)}),
+    "Deployment.image_volumes": lambda n: (f"v{n}", ["/data"]),
     "Deployment.build_inputs": lambda n: (f"v{n}", digest(n)),
     "Deployment.contents": lambda n: (f"configs.v{n}", "AAAA"),
     "Deployment.credentials": lambda n: (f"v{n}", ""),
