@@ -25,6 +25,7 @@ class RuntimePolicy(NamedTuple):
     has_project_names: bool = False  # Compose's container names and labels, and a .localhost route
     runs_unmodified_files: bool = False  # braces are literal, and Docker's socket stands for Shoal's
     is_deployed_with_project: bool = False  # one request declares all services, and its client waits for them
+    keeps_pulled_tags: bool = False  # without a pull policy, a new task does not check whether its tag has moved
     replaces_despite_failure: bool = False  # without an update_config, new tasks replace the old ones for good
     stops_on_interrupt: bool = False  # Ctrl-C in an attached `up`
     follows_restart_policy_at_boot: bool = False
@@ -42,6 +43,7 @@ COMPOSE_POLICY = RuntimePolicy(
     has_project_names=True,
     runs_unmodified_files=True,
     is_deployed_with_project=True,
+    keeps_pulled_tags=True,
 )
 DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     replaces_despite_failure=True,

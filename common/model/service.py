@@ -123,8 +123,8 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     HostConfig, except for these:
 
     - `container_name`: given to the most recently started task on each node.
-    - `pull_policy`: `always` checks the registry for every task, `never` uses only local images, and `missing` or "" pulls if
-      needed.
+    - `pull_policy`: `always` checks the registry for every task, `never` uses only local images, and `missing` pulls if needed.
+      So does "", with which a Swarm service also checks a tag that its node has pulled.
     - `on_change`: a signal to send instead of replacing tasks when only the data of their secrets and configs changes.
     - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
     """

@@ -1,5 +1,6 @@
 """Provides two test registries: an in-process one with fault injection, and Debian's docker-registry."""
 
+import asyncio
 import base64
 import gzip
 import hashlib
@@ -44,6 +45,8 @@ class FakeRegistry:
         self.requests: list[tuple[str, str, dict[str, str]]] = []
         self.host = ""
         self.rejects_head = False  # rejects HEAD requests for manifests
+        self.outage_status = 0  # if set, the status of every response
+        self.hangs = False  # delays every response while it is set
 
     def put(self, data: bytes) -> dict[str, Any]:
         self.blobs[digest_of(data)] = data
@@ -129,6 +132,10 @@ class FakeRegistry:
     @web.middleware
     async def _record_and_authenticate(self, request: web.Request, handler: Any) -> web.StreamResponse:
         self.requests.append((request.method, request.path, dict(request.headers)))
+        while self.hangs and request.transport is not None:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        if self.outage_status:
+            return web.Response(status=self.outage_status)
         if self.token and request.path != "/token" and request.headers.get("Authorization") != f"Bearer {self.token}":
             error = ',error="insufficient_scope"' if "Authorization" in request.headers else ""
             challenge = f'Bearer realm="http://{self.host}/token",service="test"{error}'

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
+from functools import partial
 
+import structlog
+
+from common.compose.runtime_policy import runtime_policy
 from common.errors import NotFound, ShoalError
 from common.model import Task
 from common.project_paths import is_files_image
@@ -23,6 +28,10 @@ from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.endpoints import registry_host
 from worker.images.store import LocalImageStore
 
+TAG_CHECK_TIMEOUT = 5.0  # seconds; does not limit the download that may follow
+
+log = structlog.get_logger()
+
 
 async def ensure_task_images(
     images: LocalImageStore, distribution: RegistryOperations, task: Task, assignments: Assignments
@@ -37,9 +46,12 @@ async def ensure_task_images(
         credentials = select_pull_credentials(task, assignments, reference)
         name = str(reference) if task.confined else image
         policy = "missing" if is_files_image(image) else spec.pull_policy  # the tag of a project's files never moves
+        follows_tags = not policy and not runtime_policy(task.service_annotations).keeps_pulled_tags
         if copy := (task.image_copies or {}).get(image):
             await _pull_copy_if_missing(images, distribution, reference, copy)
         with confine_registry_requests(confined=task.confined):
+            if follows_tags and images.components.catalog.is_pulled_tag(reference):
+                await _update_pulled_tag(images, distribution, reference, credentials)
             await _ensure_image(images, distribution, name, reference, policy, credentials)
 
 
@@ -58,6 +70,26 @@ async def _pull_copy_if_missing(
         return
     await _ensure_image(images, distribution, copy, parse_reference(copy), "missing", [])
     images.tag(images.find(copy), reference._replace(tag="") if reference.digest else reference, collectible=True)
+
+
+async def _update_pulled_tag(
+    images: LocalImageStore,
+    distribution: RegistryOperations,
+    reference: ImageReference,
+    credentials: list[RegistryCredentials],
+) -> None:
+    """Pull the tag if it has moved. As in Swarm, the task uses the local image if that fails."""
+    catalog = images.components.catalog
+    local = images.find(str(reference))
+    catalog.record_use(local.id, collectible=True)  # keeps it during the check
+    try:
+        async with asyncio.timeout(TAG_CHECK_TIMEOUT):
+            digest = await try_credentials(credentials, partial(distribution.resolve_digest, reference))
+        if reference._replace(tag="", digest=digest) not in catalog.references(local.id):
+            await try_credentials(credentials, partial(distribution.pull_quietly, reference, collectible=True))
+    except (ShoalError, TimeoutError) as error:
+        reason = str(error) or "timed out"
+        log.warning("failed to update a tag, using the local image", image=str(reference), error=reason)
 
 
 async def _ensure_image(

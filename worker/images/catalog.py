@@ -37,6 +37,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     `collection` is set while only deploys and tasks have pulled, built, tagged or pushed the image (worker/disk/image_collector.py).
     `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/moved_tags.py).
     `authorized_stacks` have proved their access to a private image (worker/agent/image_access.py).
+    `pulled_tags` were last pointed at the image by a pull, rather than by a build, a load or a user. Some may have moved on since.
     """
 
     id: str
@@ -47,6 +48,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     commit_source: ImageCommitSource | None = msgspec.field(name="committed", default=None)
     collection: ImageCollectionState | None = None
     authorized_stacks: tuple[str, ...] = ()
+    pulled_tags: tuple[str, ...] = ()
 
 
 class StoredImage:
@@ -171,9 +173,11 @@ class ImageCatalog:
         names = map(parse_reference, sorted(self._tags))
         return [name for name in names if name.name == parsed.name and not name.digest]
 
-    def tag(self, reference: ImageReference, image: str, *, collectible: bool = False) -> None:
+    def tag(self, reference: ImageReference, image: str, *, collectible: bool = False, is_pulled: bool = False) -> None:
         """Point a reference at an image, moving it from any image that had it."""
         self.record_use(image, collectible=collectible)
+        if not reference.digest:
+            self._record_tag_origin(str(reference), image, is_pulled=is_pulled)
         if self._tags.get(str(reference)) == image:
             return
         record = msgspec.structs.replace(self._images[image].record, tagged_at=now())
@@ -181,6 +185,22 @@ class ImageCatalog:
         self._index_reference(str(reference), image)
         self._images[image].record = record
         self._write_record(record)
+
+    def _record_tag_origin(self, tag: str, image: str, *, is_pulled: bool) -> None:
+        stored = self._images[image]
+        if (tag in stored.record.pulled_tags) == is_pulled:
+            return
+        tags = [other for other in stored.record.pulled_tags if other != tag and self._tags.get(other) == image]
+        if is_pulled:
+            tags.append(tag)
+        record = msgspec.structs.replace(stored.record, pulled_tags=tuple(tags))
+        self._write_record(record)
+        stored.record = record
+
+    def is_pulled_tag(self, reference: ImageReference) -> bool:
+        """Return whether the reference is a tag that got its current image from a registry."""
+        image = self._tags.get(str(reference))
+        return image is not None and str(reference) in self._images[image].record.pulled_tags
 
     def record_pull(self, image: str) -> None:
         record = msgspec.structs.replace(self._images[image].record, pulled_at=now())

@@ -128,6 +128,8 @@ class _ImagePull:
         if digest := await self._digest_if_up_to_date(local, wanted):
             up_to_date = self._images.find(str(_digest_reference(reference, digest)))
             self._components.catalog.record_use(up_to_date.id, collectible=self._collectible)
+            if not reference.digest:
+                self._add_references(up_to_date, digest)
             self._record_user_pull(up_to_date.id)
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
             self._report_result(digest, newer=False)
@@ -237,7 +239,8 @@ class _ImagePull:
 
     def _add_references(self, stored: StoredImage, digest: str) -> None:
         if self._reference.tag:
-            self._components.catalog.tag(self._reference._replace(digest=""), stored.id, collectible=self._collectible)
+            tag = self._reference._replace(digest="")
+            self._components.catalog.tag(tag, stored.id, collectible=self._collectible, is_pulled=True)
         self._components.catalog.tag(
             _digest_reference(self._reference, digest), stored.id, collectible=self._collectible
         )

@@ -30,6 +30,7 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
         pulled.append(reference.familiar_reference)
 
     images: Any = Mock(find=find)
+    images.components.catalog.is_pulled_tag.return_value = False
     distribution: Any = SimpleNamespace(pull_quietly=pull_quietly, is_cluster_registry="localhost:5000".__eq__)
     test_task = replace(task(image=image, pull_policy=policy), confined=confined)
     asyncio.run(ensure_task_images(images, distribution, test_task, make_assignments(test_task)))
