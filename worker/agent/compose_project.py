@@ -1,21 +1,15 @@
-"""Gives the containers of a compose project what Docker Compose would: its labels, and the API at Docker's socket path.
+"""Gives the containers of a compose project the labels that Docker Compose would.
 
-The node adds both when it creates a container. They are not part of the service's spec, so an upgrade replaces no task.
+The node adds them when it creates a container. They are not part of the service's spec, so an upgrade replaces no task.
 """
 
 from __future__ import annotations
-
-from pathlib import Path
-
-from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import CONTAINER_NUMBER_LABEL, SERVICE_KEY_LABEL, compose_service_key
 from common.model import Task
-from common.model.container import HostConfig
 from common.one_off import ONE_OFF_LABEL
-from common.specs.docker_socket import is_docker_socket_mount
 from worker.agent.templates import service_name
 
 
@@ -39,11 +33,3 @@ def compose_labels(task: Task) -> dict[str, str]:
         CONTAINER_NUMBER_LABEL: str(task.slot or 1),
         "com.docker.compose.oneoff": str(is_one_off),
     }
-
-
-def with_daemon_socket(config: HostConfig, task: Task, socket: Path) -> HostConfig:
-    """Mount this daemon's `socket` wherever a task of a compose project mounts Docker's."""
-    if not runtime_policy(task.service_annotations).runs_unmodified_files or not config.mounts:
-        return config
-    mounts = [replace(mount, source=str(socket)) if is_docker_socket_mount(mount) else mount for mount in config.mounts]
-    return replace(config, mounts=mounts)

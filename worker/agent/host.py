@@ -23,8 +23,8 @@ from worker.agent import translate
 from worker.agent.anonymous_volumes import SlotAnonymousVolumes
 from worker.agent.archived_logs import read_archived_logs
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.compose_project import with_daemon_socket
 from worker.agent.description import describe_local_node
+from worker.agent.docker_socket import with_daemon_socket
 from worker.agent.exit_message import read_exit_message
 from worker.agent.files import TaskSecretConfigFiles
 from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
@@ -122,7 +122,7 @@ class EngineTaskHost:
                 await self.networks.ensure_network(attachment.network, wait=True)
         node = describe_local_node(self.settings)
         context = build_template_context(task, node)
-        host_config = with_daemon_socket(translate.host_config(task, context), task, self.settings.socket)
+        host_config = await with_daemon_socket(translate.host_config(task, context), task, self.settings.socket)
         mounts = host_config.mounts or ()
         await self.task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
         inherited = self._slot_volumes.find_inherited_storage(task, assignments)

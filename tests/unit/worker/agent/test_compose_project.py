@@ -1,6 +1,4 @@
-"""Tasks of a compose project get literal braces, Compose's labels and the daemon's socket. Other tasks do not."""
-
-from pathlib import Path
+"""Tasks of a compose project get literal braces and Compose's labels. Other tasks do not."""
 
 import pytest
 from msgspec.structs import replace
@@ -9,11 +7,9 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.errors import InvalidArgument
 from common.model import NodeDescription
-from common.model.container import HostConfig
-from common.model.shared import Mount
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from tests.harness.tasks import task
-from worker.agent.compose_project import compose_labels, with_daemon_socket
+from worker.agent.compose_project import compose_labels
 from worker.agent.templates import build_template_context
 
 NODE = NodeDescription(hostname="host1")
@@ -74,11 +70,3 @@ def test_one_off_is_labeled_with_its_service() -> None:
     labels = compose_labels(replace(COMPOSE_TASK, name="shop_web-run-1.3.t1", service_annotations=annotations))
     assert labels["com.docker.compose.service"] == "web"
     assert labels["com.docker.compose.oneoff"] == "True"
-
-
-def test_only_dockers_socket_paths_are_mapped() -> None:
-    sources = ("/var/run/docker.sock", "/run/docker.sock", "/srv/docker.sock")
-    config = HostConfig(mounts=[Mount(type="bind", source=source, target=source) for source in sources])
-    mounts = with_daemon_socket(config, COMPOSE_TASK, Path("/run/a.sock")).mounts or []
-    assert [mount.source for mount in mounts] == ["/run/a.sock", "/run/a.sock", "/srv/docker.sock"]
-    assert with_daemon_socket(config, SWARM_TASK, Path("/run/a.sock")) == config
