@@ -358,6 +358,7 @@ class WorkerDaemon:
                 group.create_task(audit_queue.run(), name="audit log")
             engine_task = group.create_task(self._containers.run(), name="containers")
             group.create_task(VolumePeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
+            group.create_task(run_with_restarts("peer lease expiry", self._lease_server.run), name="peer lease expiry")
             isolation = IsolationMonitor(self._lease, membership.managers)
             group.create_task(run_with_restarts("isolation monitor", isolation.run), name="isolation monitor")
             group.create_task(run_with_restarts("log archive", self._containers.log_archive.run), name="log archive")

@@ -3,6 +3,8 @@
 A replacement task waits for a dependency that has no ready task and is about to get one, if a boot has interrupted either of them.
 The fact is the reason in the predecessor's status. The wait ends after the service's `ready_timeout`, or if the dependency is
 stopped or has failed. A completed job does not run again, so a task waits for that job's dependencies instead.
+
+An optional dependency gets no time to recover: the wait also ends if its task is unhealthy, or its node is down.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from common.reasons import BOOT_REASONS
 from manager.state.dependencies import list_running_dependencies
 from manager.state.policy import service_policy
 from manager.state.slots import awaits_dependencies, is_job, is_on_lost_node, should_task_run, timedelta_from_ns
-from manager.state.task_condition import TaskCondition, classify_task, find_previous_task
+from manager.state.task_condition import TaskCondition, classify_task, find_previous_task, is_unhealthy
 from manager.state.task_counts import keeps_failing
 from manager.store.base import StoreView
 from manager.store.indices import task_phases
@@ -46,7 +48,7 @@ def find_booting_dependency(
         return None
 
     for dependency, target in list_running_dependencies(view, service):
-        if wait.is_awaited(target, dependency.condition):
+        if wait.is_awaited(target, dependency.condition, is_required=dependency.required):
             return dependency
     return None
 
@@ -71,12 +73,14 @@ class _BootWait:
     def _is_within_timeout(self, since: datetime) -> bool:
         return pending_deadline(since, self._timeout, self._view.now) is not None
 
-    def is_awaited(self, dependency: Service, condition: str) -> bool:
+    def is_awaited(self, dependency: Service, condition: str, *, is_required: bool) -> bool:
         if dependency.stopped or is_job(dependency):
             return False
 
         is_starting = False
         for task in filter(should_task_run, self._view.find(Task, "service", dependency.id)):
+            if not is_required and self._is_failing(task):
+                continue
             if self._may_be_booting(task):
                 is_starting = True
             elif is_on_lost_node(self._view, task):
@@ -86,6 +90,9 @@ class _BootWait:
             elif self._boot_node or self._is_resuming(task):
                 is_starting |= self._is_starting(dependency, task)
         return is_starting
+
+    def _is_failing(self, other: Task) -> bool:
+        return is_unhealthy(other) or is_on_lost_node(self._view, other)
 
     def _may_be_booting(self, other: Task) -> bool:
         """Return whether the other task's status is unreliable, because its node may be part of the same reboot."""

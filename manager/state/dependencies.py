@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
+from msgspec.structs import replace
+
 from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
 from common.reasons import UNHEALTHY_REASONS
@@ -37,20 +39,24 @@ def resolve_dependency(view: StoreView, service: Service, dependency: Dependency
 
 
 def list_running_dependencies(view: StoreView, service: Service) -> Iterator[tuple[Dependency, Service]]:
-    """Yield the dependencies that have to run, including those of the jobs that the service depends on."""
-    visited = {service.id}
-    dependents = [service]
+    """Yield the dependencies that have to run, including those of the jobs that the service depends on.
+
+    The dependencies of an optional job are optional too.
+    """
+    visited = {(service.id, True)}
+    dependents = [(service, True)]
     while dependents:
-        dependent = dependents.pop()
+        dependent, is_dependent_required = dependents.pop()
         for dependency in dependent.spec.depends_on:
             target = resolve_dependency(view, dependent, dependency)
             if target is None:
                 continue
+            is_required = is_dependent_required and dependency.required
             if dependency.condition != "completed":
-                yield dependency, target
-            elif target.id not in visited:
-                visited.add(target.id)
-                dependents.append(target)
+                yield replace(dependency, required=is_required), target
+            elif (target.id, is_required) not in visited:
+                visited.add((target.id, is_required))
+                dependents.append((target, is_required))
 
 
 def is_awaited_to_complete(view: StoreView, service: Service) -> bool:

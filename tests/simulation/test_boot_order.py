@@ -200,3 +200,22 @@ def test_crashed_task_waits_only_for_a_dependency_that_has_booted(has_booted: bo
     site.end_tasks(CRASHED, "web")
     site.wait(START_TIME // 2)
     assert bool(site.running("web")) != has_booted
+
+
+def test_optional_dependency_is_awaited_while_it_starts() -> None:
+    site = Site(dependency=replace(HEALTHY_DB, required=False))
+    site.end_tasks(SHUT_DOWN, "db", "web")
+    site.require_start_after(START_TIME)
+
+
+@pytest.mark.parametrize("is_required", [True, False])
+@pytest.mark.parametrize("dependency", [HEALTHY_DB, Dependency(service="migrate", condition="completed")])
+def test_unhealthy_dependency_is_awaited_only_if_it_is_required(dependency: Dependency, is_required: bool) -> None:
+    site = Site(dependency=replace(dependency, required=is_required))
+    site.end_tasks(SHUT_DOWN, "db", "web")
+    site.wait(3)
+
+    unhealthy = TaskStatus(timestamp=site.now, state=TaskState.RUNNING, err="unhealthy container", healthy=False)
+    site.commit(PutObject(replace(site.tasks("db")[-1], status=unhealthy.with_reason(Reason.UNHEALTHY))))
+    site.wait(3)
+    assert bool(site.running("web")) != is_required

@@ -1,7 +1,7 @@
 """Grants peer leases: during a manager outage, a replica node promises the primary not to be promoted for a given time.
 
-A promise is written to disk before it is acknowledged. After a reboot, each promise restarts with its full duration, because the
-downtime is unknown.
+A promise is written to disk before it is acknowledged, and deleted when it expires. After a reboot, each stored promise restarts with
+its full duration, because the downtime is unknown.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
+import structlog
 from aiohttp import web
 
 from common.aio.timeouts import wait_event
@@ -25,6 +26,9 @@ from worker.storage.fencing.lease import boot_id, seconds_since_boot
 
 PROMISE_PATH = "/shoal/v1/promise"
 MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
+SAVE_RETRY_DELAY = 10.0  # seconds
+
+log = structlog.get_logger()
 
 
 class NoFailoverPromiseRequest(msgspec.Struct, frozen=True):
@@ -60,6 +64,7 @@ class VolumePeerLeaseServer:
     def __post_init__(self) -> None:
         self._promises = self._load()
         self._save_lock = asyncio.Lock()
+        self._promise_granted = asyncio.Event()
 
     def _load(self) -> StoredNoFailoverPromises:
         boot, now = boot_id(), self.clock()
@@ -89,10 +94,42 @@ class VolumePeerLeaseServer:
                 f"lease refused: the replica node does not recognize node {caller} as the primary of volume {promise.name}"
             )
         now = self.clock()
-        active = {name: entry for name, entry in self._promises.granted.items() if entry[0] > now}
-        if promise.name not in active or active[promise.name][0] < now + promise.seconds:
-            active[promise.name] = now + promise.seconds, promise.seconds
+        granted = dict(self._promises.granted)  # a thread may be encoding the original
+        if promise.name not in granted or granted[promise.name][0] < now + promise.seconds:
+            granted[promise.name] = now + promise.seconds, promise.seconds
+        self._promises = StoredNoFailoverPromises(self._promises.boot, granted)
+        self._promise_granted.set()
+
+    def discard_expired_promises(self) -> bool:
+        """Remove the expired promises from memory, and return whether there were any."""
+        now = self.clock()
+        granted = self._promises.granted
+        active = {name: entry for name, entry in granted.items() if entry[0] > now}
         self._promises = StoredNoFailoverPromises(self._promises.boot, active)
+        return len(active) < len(granted)
+
+    async def run(self) -> None:
+        """Delete each promise from disk when it expires, so that a later boot does not restart it."""
+        while True:
+            self._promise_granted.clear()
+            if self.discard_expired_promises():
+                await self._persist_with_retries()
+            next_expiry = min(map(self.seconds_until_promotable, self._promises.granted), default=None)
+            await wait_event(next_expiry, self._promise_granted)
+
+    async def _persist_with_retries(self) -> None:
+        while True:
+            try:
+                await self._persist()
+            except OSError as error:
+                log.warning("failed to delete expired peer leases, retrying", error=str(error))
+                await asyncio.sleep(SAVE_RETRY_DELAY)
+            else:
+                return
+
+    async def _persist(self) -> None:
+        async with self._save_lock:
+            await asyncio.to_thread(self._save)
 
     def _save(self) -> None:
         self.file.parent.mkdir(parents=True, exist_ok=True)
@@ -105,6 +142,7 @@ class VolumePeerLeaseServer:
     async def wait_until_promotable(self, name: str) -> None:
         never = asyncio.Event()
         while (remaining := self.seconds_until_promotable(name)) > 0:
+            log.info("waiting for a peer lease to expire before the promotion", volume=name, seconds=round(remaining))
             await wait_event(remaining, never)
 
     def route(self) -> PeerRoute:
@@ -119,8 +157,7 @@ class VolumePeerLeaseServer:
             raise InvalidArgument(f"invalid lease duration: {promise.seconds} seconds")
         self.grant_no_failover_promise(peer.node_id, promise)
         try:
-            async with self._save_lock:
-                await asyncio.to_thread(self._save)
+            await self._persist()
         except OSError as error:
             raise Unavailable(f"failed to persist the peer lease: {error.strerror}") from None
         return http.empty_response()

@@ -1,5 +1,7 @@
 """A replica is not promoted while a lease that it granted to the primary is valid, and it grants only leases that it can honor."""
 
+import asyncio
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -7,6 +9,7 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import VolumePlacement
+from tests.harness import virtual_time
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.storage.fencing import peer_lease_server
 from worker.storage.fencing.peer_lease_server import NoFailoverPromiseRequest, VolumePeerLeaseServer
@@ -89,3 +92,35 @@ def test_grant_is_denied_if_manager_is_reachable_or_primary_is_stale(harness: Pe
 def test_request_with_newer_epoch_is_granted(harness: PeerLeaseHarness) -> None:
     harness.server.grant_no_failover_promise("c", replace(LEASE_REQUEST, epoch=2))
     assert harness.server.seconds_until_promotable("data") == 60
+
+
+@pytest.mark.parametrize(
+    ("uptime", "write_errors", "is_restarted"), [(79, 0, True), (81, 0, False), (81, 1, True), (95, 1, False)]
+)
+def test_boot_restarts_only_a_promise_that_had_not_expired(
+    harness: PeerLeaseHarness, monkeypatch: pytest.MonkeyPatch, uptime: int, write_errors: int, is_restarted: bool
+) -> None:
+    errors = [OSError("the disk is full")] * write_errors
+
+    async def save_inline(save: Callable[[], None]) -> None:
+        if errors:
+            raise errors.pop()
+        save()
+
+    def grant() -> None:
+        harness.server.grant_no_failover_promise("a", LEASE_REQUEST)
+        harness.server._save()
+
+    async def run_daemon(loop: asyncio.AbstractEventLoop) -> None:
+        harness.server.clock = loop.time
+        loop.call_later(1, grant)
+        loop.call_later(20, grant)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(harness.server.run(), uptime)
+
+    monkeypatch.setattr(asyncio, "to_thread", save_inline)
+    virtual_time.run(run_daemon)
+
+    monkeypatch.setattr(peer_lease_server, "boot_id", lambda: "another")
+    harness.start()
+    assert max(harness.server.seconds_until_promotable("data"), 0) == (60 if is_restarted else 0)
