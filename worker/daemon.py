@@ -401,9 +401,7 @@ class WorkerDaemon:
     def _create_host_shutdown(self) -> HostShutdown:
         drain_task = partial(self._host.drain_for_shutdown, self._session)
         reporter = self._session.shutdown_reporter
-        return HostShutdown(
-            self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health.report_shutdown
-        )
+        return HostShutdown(self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health)
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
         blobs = BlobServer(self._images.components.blobs, self._sharing.downloads, lambda: self._peer_server.grant_key)
@@ -471,7 +469,7 @@ class WorkerDaemon:
 
     def _cluster_recovery_routes(self) -> list[web.RouteDef]:
         operations, layout, content = self._backups.backups, self._images.components.layout, self._registry.content
-        lifecycle = SwarmLifecycle(self._settings, self._membership, self._manager)
+        lifecycle = SwarmLifecycle(self._settings, self._membership, self._manager, self._node_health.announce_leave)
         planner = RecoveryPlanner(operations, layout, self._manager)
         recovery = ClusterRecovery(planner, operations, layout, content, lifecycle)
         writer = ClusterBackupWriter(operations, layout, content)
@@ -513,6 +511,6 @@ class WorkerDaemon:
             *doctor.routes(self._networks, manager),
             *image_presence.routes(self._images),
             *dashboard.routes(builder, manager),
-            *swarm.routes(SwarmLifecycle(settings, membership, manager)),
+            *swarm.routes(SwarmLifecycle(settings, membership, manager, self._node_health.announce_leave)),
             *cluster.routes(settings, self._networks, containers, manager),
         ]

@@ -62,6 +62,7 @@ HOST_PATH_REPORTS = "host path reports"  # an older node would drop `Assignments
 HEALTH_URL = "health URL"  # an older manager or node would drop `WebSettings.health_port`
 SYNC_JOURNALS = "sync journals"  # an older node would not save the files that `watch` replaces in mounts
 FORMER_SERVICES = "former services"  # an older node would drop `Task.former_services`
+ENDPOINT_DEPENDENCIES = "endpoint dependencies"  # an older node would drop `ServiceEndpoint.requires` and `is_dormant`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -90,6 +91,7 @@ SUPPORTED_FEATURES = [
     COMPOSE_IMPORTS,
     HOST_PATH_REPORTS,
     HEALTH_URL,
+    ENDPOINT_DEPENDENCIES,
     SYNC_JOURNALS,
     FORMER_SERVICES,
 ]

@@ -80,6 +80,9 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     its tasks. With `scales_from_zero`, a request to a route starts a task and waits for it. `awaits_replacement` means that the
     last task of the service, or of its only dependency, is being replaced, so requests and connections to the VIP wait as well.
     Containers of the same `stack` prefer this service if others have the same alias.
+
+    `requires` has the lowercase names of its required dependencies, except for those that have to complete. A service `is_dormant`
+    if it is not meant to keep running: it is a job, or it has been stopped or has completed.
     """
 
     service_id: str
@@ -95,6 +98,8 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     holds_ports: bool = False  # new TCP connections to `ports` wait for the service's only dependency
     held_vip_ports: tuple[int, ...] = ()  # the TCP ports on which the VIP waits; version 0.4.0 holds all
     backends: list[Backend] = []
+    requires: tuple[str, ...] = ()
+    is_dormant: bool = False
     stack: str = ""
 
     @property

@@ -22,8 +22,9 @@ from manager.state.holds import awaits_sole_dependency, find_held_ports, find_so
 from manager.state.maintenance import apply_maintenance
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
-from manager.state.slots import is_job, is_on_lost_node
+from manager.state.slots import desired_replicas, is_job, is_on_lost_node
 from manager.state.specs import route_ports, target_port_overrides
+from manager.state.task_counts import permanently_finished_tasks
 from manager.store.base import StoreView
 from manager.store.indices import networks_of_service, qualify_service_name, slot_key
 
@@ -67,8 +68,21 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         held_vip_ports=held_vip_ports,
         holds_ports=bool(ports) and awaits_sole_dependency(view, service),
         backends=backends,
+        requires=_required_service_names(service),
+        is_dormant=_is_dormant(view, service, backends),
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )
+
+
+def _required_service_names(service: Service) -> tuple[str, ...]:
+    required = (each for each in service.spec.depends_on if each.required and each.condition != "completed")
+    return tuple(qualify_service_name(service.spec, each.service).lower() for each in required)
+
+
+def _is_dormant(view: StoreView, service: Service, backends: list[Backend]) -> bool:
+    if is_job(service) or service.stopped or desired_replicas(service.spec.mode) == 0:
+        return True
+    return not backends and any(permanently_finished_tasks(view, service, "complete"))
 
 
 def _are_routes_held(view: StoreView, service: Service, backends: list[Backend]) -> bool:

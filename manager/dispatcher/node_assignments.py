@@ -32,6 +32,7 @@ from common.model import (
 )
 from common.model.feature_gates import (
     BACKEND_PORTS,
+    ENDPOINT_DEPENDENCIES,
     FILE_GENERATIONS,
     FORMER_SERVICES,
     HOST_PATH_REPORTS,
@@ -108,6 +109,7 @@ class NodeAssignments:
         self._on_dirty = on_dirty
         self._supports_backend_ports = BACKEND_PORTS in features
         self._supports_port_holds = PORT_HOLDS in features
+        self._supports_endpoint_dependencies = ENDPOINT_DEPENDENCIES in features
         self._supports_file_generations = FILE_GENERATIONS in features
         self._supports_peer_liveness = PEER_LIVENESS in features
         self._supports_retained_data = RETAINED_DATA in features
@@ -269,6 +271,8 @@ class NodeAssignments:
             endpoint = replace(endpoint, holds_ports=False)
         if endpoint and endpoint.held_vip_ports and not self._supports_port_holds:
             endpoint = endpoints.without_port_holds(endpoint)
+        if endpoint and (endpoint.requires or endpoint.is_dormant) and not self._supports_endpoint_dependencies:
+            endpoint = replace(endpoint, requires=(), is_dormant=False)
         return endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:

@@ -364,3 +364,19 @@ def test_older_worker_neither_requires_optional_ports_nor_blocks_a_started_task(
     sent = node.take_snapshot(shop.view)
     assert {task.backend_ports for task in sent.tasks.values()} == {()}
     assert {(each.awaits_replacement, each.held_vip_ports) for each in sent.endpoints.values()} == {(False, ())}
+
+
+def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:
+    optional = {"condition": "service_started", "required": False}
+    depends_on = {"db": {"condition": "service_started"}, "search": optional}
+    shop = Shop(app=define(depends_on=depends_on), db=define(), search=define())
+    assert (shop.vip().requires, shop.vip().is_dormant) == (("shop_db",), False)
+    assert not any(endpoint.requires for endpoint in assign(shop, without=ENDPOINT_DEPENDENCIES).endpoints.values())
+
+
+def test_service_that_has_completed_is_dormant() -> None:
+    shop = Shop(app=define(restart="no"))
+    assert not shop.vip().is_dormant
+    shop.report(state=TaskState.COMPLETE)
+    shop.advance(1)
+    assert shop.vip().is_dormant

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
+
+import structlog
 
 from common.model import TaskState
 from common.protocol.wire import Assignments, ServiceEndpoint
@@ -23,8 +26,11 @@ from worker.storage.fencing.isolation import is_host_reachable
 POLL_INTERVAL = 2.0  # seconds
 MAX_PROBES = 10  # concurrent, to randomly chosen tasks or nodes
 HANDSHAKE_ATTEMPTS = 3
+LOAD_BALANCER_NOTICE_TIME = 30.0  # seconds; below EVACUATION_TIMEOUT, so it does not extend the longest shutdown
 
 T = TypeVar("T")
+
+log = structlog.get_logger()
 
 
 class NodeHealthMonitor:
@@ -48,6 +54,7 @@ class NodeHealthMonitor:
         self._assignments = Assignments()
         self._changed = asyncio.Event()
         self._is_shutting_down = False
+        self._is_leaving = False
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         self._assignments = assignments
@@ -56,6 +63,27 @@ class NodeHealthMonitor:
     def report_shutdown(self) -> None:
         self._is_shutting_down = True
         self._health.set_state(NodeHealth.SHUTTING_DOWN)
+
+    @asynccontextmanager
+    async def announce_leave(self) -> AsyncIterator[None]:
+        """Fail the URL and wait for load balancers. After the block, in which the node leaves, the next check decides again."""
+        self._is_leaving = True
+        self._health.set_state(NodeHealth.SHUTTING_DOWN)
+        try:
+            await self.wait_for_load_balancers()
+            yield
+        finally:
+            self._is_leaving = False
+
+    async def wait_for_load_balancers(self) -> None:
+        """Give load balancers time to notice the failing URL, for as long as there is another node that they can use."""
+        if not self._health.port or not await self._is_connected():
+            return
+        log.info("waiting for load balancers to notice the health URL", seconds=LOAD_BALANCER_NOTICE_TIME)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LOAD_BALANCER_NOTICE_TIME):
+                while await self._is_connected():  # noqa: ASYNC110 (there is no event to wait for)
+                    await asyncio.sleep(POLL_INTERVAL)
 
     async def run(self) -> None:
         while True:
@@ -67,37 +95,46 @@ class NodeHealthMonitor:
 
     async def check(self) -> None:
         can_serve = await self._can_serve()
-        if not self._is_shutting_down:
+        if not (self._is_shutting_down or self._is_leaving):
             self._health.set_state(NodeHealth.OK if can_serve else NodeHealth.ISOLATED)
 
     async def _can_serve(self) -> bool:
         if self._has_remote_manager():
             return True
         endpoints = [endpoint for endpoint in self._assignments.endpoints.values() if endpoint.web]
-        if not endpoints or self._has_local_task({endpoint.service_id for endpoint in endpoints}):
+        if not endpoints or self._can_serve_locally(endpoints):
             return True
 
-        own_id = self._node_id()
-        network_ids = {endpoint.network_id for endpoint in endpoints}
-        peers = (peer for peer in self._assignments.peers.values() if peer.network_id in network_ids)
-        hosts = {peer.host for peer in peers if peer.node_id != own_id}
+        hosts = self._list_other_hosts()
         if not hosts:
             return True  # the cluster has no other node
         return await self._reaches_any_task(endpoints) or await self._reaches_any_host(hosts)
+
+    async def _is_connected(self) -> bool:
+        return self._has_remote_manager() or await self._reaches_any_host(self._list_other_hosts())
+
+    def _list_other_hosts(self) -> set[str]:
+        own_id = self._node_id()
+        return {peer.host for peer in self._assignments.peers.values() if peer.node_id != own_id}
 
     def _has_remote_manager(self) -> bool:
         connection = self._current.connection
         return connection is not None and connection.is_responsive and not connection.address.startswith("unix://")
 
-    def _has_local_task(self, service_ids: set[str]) -> bool:
-        """Return whether a task runs here, or is being restarted. Without a manager, the assignments may list a fenced one."""
-        for container in self._list_containers():
-            if container.running and not container.suspended and container.labels.get(SERVICE_LABEL) in service_ids:
-                return True
-        if not self._current.is_responsive():
-            return False
-        tasks = (task for task in self._assignments.tasks.values() if task.service_id in service_ids)
-        return any(task.desired_state.order <= TaskState.RUNNING.order for task in tasks)
+    def _can_serve_locally(self, routed: Iterable[ServiceEndpoint]) -> bool:
+        local_ids = self._list_local_service_ids()
+        by_name = {endpoint.service_name.lower(): endpoint for endpoint in self._assignments.endpoints.values()}
+        candidates = (endpoint for endpoint in routed if endpoint.service_id in local_ids)
+        return any(_find_required_service_ids(endpoint, by_name) <= local_ids for endpoint in candidates)
+
+    def _list_local_service_ids(self) -> set[str]:
+        """Return the services whose task runs here, or is being restarted. Without a manager, the assignments may list a fenced one."""
+        running = (container for container in self._list_containers() if container.running and not container.suspended)
+        service_ids = {container.labels.get(SERVICE_LABEL, "") for container in running}
+        if self._current.is_responsive():
+            tasks = self._assignments.tasks.values()
+            service_ids.update(task.service_id for task in tasks if task.desired_state.order <= TaskState.RUNNING.order)
+        return service_ids
 
     async def _reaches_any_task(self, endpoints: Iterable[ServiceEndpoint]) -> bool:
         tasks = {
@@ -116,6 +153,18 @@ class NodeHealthMonitor:
             if any(await asyncio.gather(*map(self._probe_host, addresses))):
                 return True
         return False
+
+
+def _find_required_service_ids(endpoint: ServiceEndpoint, by_name: Mapping[str, ServiceEndpoint]) -> set[str]:
+    """Return the long-running services that the endpoint needs, directly or indirectly. Unknown ones are omitted."""
+    service_ids = set[str]()
+    names = [*endpoint.requires]
+    while names:
+        dependency = by_name.get(names.pop())
+        if dependency and not dependency.is_dormant and dependency.service_id not in service_ids:
+            service_ids.add(dependency.service_id)
+            names += dependency.requires
+    return service_ids
 
 
 def _sample(items: set[T]) -> set[T]:

@@ -1,6 +1,7 @@
 """Hands this node's work over when its host shuts down. A restart of only the daemon leaves everything running.
 
-1. The managers move the tasks and volumes that can leave quickly (manager/scheduling/scheduler/evacuation.py).
+1. The managers move the tasks and volumes that can leave quickly (manager/scheduling/scheduler/evacuation.py). Meanwhile, external
+   load balancers get time to notice the failing health URL.
 2. The remaining tasks leave load balancing.
 3. The writers of the remaining replicated volumes stop, and a final sync makes a later failover lossless.
 4. All other containers stop. They come last because the sync may depend on one, such as a VPN.
@@ -20,6 +21,7 @@ import structlog
 
 from common.aio.supervise import describe_failure
 from common.errors import ShoalError
+from worker.agent.node_health import NodeHealthMonitor
 from worker.agent.shutdown_reporter import ShutdownReporter
 from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager
@@ -44,19 +46,21 @@ class HostShutdown:
     replicator: VolumeReplicator
     reporter: ShutdownReporter
     drain_task: Callable[[Container], Awaitable[None]]
-    fail_health_url: Callable[[], None]
+    health: NodeHealthMonitor
 
     async def run_if_host_is_stopping(self, engine: asyncio.Task[None], backups: asyncio.Task[None]) -> None:
         """Do nothing if only the daemon is stopping. Both tasks are canceled: they would restart containers, and hold volumes."""
         if not await asyncio.to_thread(is_host_shutting_down):
             return
-        self.fail_health_url()
+        self.health.report_shutdown()
         sync_deadline = asyncio.get_running_loop().time() + SYNC_DEADLINE
         backups.cancel()
         async with asyncio.TaskGroup() as group:
             try:
-                await self.reporter.wait_for_evacuation()
+                notice = group.create_task(self.health.wait_for_load_balancers(), name="load balancer notice")
+                await self.reporter.wait_for_evacuation(can_stop=notice.done)
                 reports = group.create_task(self.reporter.repeat_unconfirmed_report(), name="shutdown reports")
+                await notice
 
                 self.containers.block_starts()
                 self.replicator.stop_periodic_syncs()

@@ -38,16 +38,17 @@ class ShutdownReporter:
             self._pending = progress.pending
             self._responded.set()
 
-    async def wait_for_evacuation(self) -> None:
+    async def wait_for_evacuation(self, can_stop: Callable[[], bool]) -> None:
+        """Let the managers move work until none is pending and `can_stop` returns True. Return early if they do not respond."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + EVACUATION_TIMEOUT
         logged: list[str] = []
         while clock() < deadline:
             if not await self._send(wire.ShutdownReport(can_wait=True)):
                 return
-            if not self._pending:
+            if not self._pending and can_stop():
                 break
-            if self._pending != logged:
+            if self._pending and self._pending != logged:
                 logged = self._pending
                 log.info("host is shutting down, waiting for tasks and volumes to move", pending=logged)
             await asyncio.sleep(_POLL_INTERVAL)

@@ -6,8 +6,8 @@ A failed operation leaves the node unchanged. After a crash, an interrupted oper
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any
 
 import msgspec
@@ -49,7 +49,14 @@ ALREADY_IN_SWARM = (
 class SwarmLifecycle:
     """Runs one membership operation at a time, under the membership's transition lock."""
 
-    def __init__(self, settings: DaemonSettings, membership: NodeMembership, manager: LocalManagerClient) -> None:
+    def __init__(
+        self,
+        settings: DaemonSettings,
+        membership: NodeMembership,
+        manager: LocalManagerClient,
+        announce_leave: Callable[[], AbstractAsyncContextManager[None]],
+    ) -> None:
+        self._announce_leave = announce_leave
         self._settings = settings
         self._membership = membership
         self._manager = manager
@@ -284,10 +291,11 @@ class SwarmLifecycle:
                 return
             if self._membership.identity.role == "manager" and not force:
                 await self._refuse_to_leave()
-            if self._membership.runs_manager:
-                await self._leave_quorum()
-            await self._membership.switch_identity(standalone_identity(), keep_state=False)
-            await self._wait_for_manager()
+            async with self._announce_leave():
+                if self._membership.runs_manager:
+                    await self._leave_quorum()
+                await self._membership.switch_identity(standalone_identity(), keep_state=False)
+                await self._wait_for_manager()
 
     async def fetch_leave_warnings(self) -> DataLossWarnings:
         """Ask a manager which data the cluster loses if this node leaves. This never fails, so that a node can always leave."""

@@ -27,6 +27,8 @@ class FakeNode:
         self.running_at_sync: list[set[str]] = []
         self.reports: list[wire.ShutdownReport] = []
         self.is_replica_up = True
+        self.notice_time = 0.0  # seconds
+        self.pending_reports = 0  # the managers need this many reports to move the work
         self.duration = 0.0  # seconds
         self.current: Any = CurrentConnection()
         self.reporter = ShutdownReporter(self.current, NodeDescription)
@@ -37,7 +39,8 @@ class FakeNode:
     async def send(self, message: wire.Message) -> None:
         if isinstance(message, wire.ShutdownReport):
             self.reports.append(message)
-            self.reporter.receive(wire.ShutdownProgress(id=message.id))
+            pending = ["web"] if len(self.reports) <= self.pending_reports else []
+            self.reporter.receive(wire.ShutdownProgress(id=message.id, pending=pending))
 
     async def stop_containers(self, containers: list[SimpleNamespace]) -> None:
         await asyncio.sleep(STOP_TIME)
@@ -58,9 +61,10 @@ class FakeNode:
         replicator: Any = SimpleNamespace(
             stop_periodic_syncs=lambda: None, replicated_volume_names=lambda: ["data"], sync_stopped_volume=self.sync
         )
-        shutdown = HostShutdown(
-            containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0), lambda: None
+        health: Any = SimpleNamespace(
+            report_shutdown=lambda: None, wait_for_load_balancers=lambda: asyncio.sleep(self.notice_time)
         )
+        shutdown = HostShutdown(containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0), health)
 
         async def run(loop: asyncio.AbstractEventLoop) -> None:
             started_at = loop.time()
@@ -102,3 +106,13 @@ def test_shutdown_does_not_wait_for_a_manager_or_a_replica_to_boot(node: FakeNod
     node.shut_down()
     assert node.duration < RESPONSE_TIMEOUT + 2 * STOP_TIME + 5
     assert not node.running
+
+
+@pytest.mark.parametrize(("manager_returns_after", "pending_reports"), [(0, 0), (0, 80), (RESPONSE_TIMEOUT + 2, 0)])
+def test_load_balancers_get_their_time_during_the_handover_and_before_any_stop(
+    node: FakeNode, manager_returns_after: float, pending_reports: int
+) -> None:
+    node.notice_time = 30
+    node.pending_reports = pending_reports
+    node.shut_down(manager_returns_after)
+    assert node.duration == pytest.approx(30 + 2 * STOP_TIME, abs=1)
