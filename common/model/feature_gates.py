@@ -63,12 +63,14 @@ HEALTH_URL = "health URL"  # an older manager or node would drop `WebSettings.he
 SYNC_JOURNALS = "sync journals"  # an older node would not save the files that `watch` replaces in mounts
 FORMER_SERVICES = "former services"  # an older node would drop `Task.former_services`
 ENDPOINT_DEPENDENCIES = "endpoint dependencies"  # an older node would drop `ServiceEndpoint.requires` and `is_dormant`
+CONNECTION_DRAINS = "connection drains"  # an older node would drop `Task.drains_connections`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
     *BASELINE_FEATURES,
     BACKEND_PORTS,
     PORT_HOLDS,
+    CONNECTION_DRAINS,
     OPERATIONS,
     DEPLOY_PROGRESS,
     STACK_VARIABLES,

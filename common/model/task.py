@@ -105,6 +105,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     closed_ports: ClosedPorts | None = None  # extension: see worker/agent/port_watch.py
     network_use: NetworkUse | None = None  # extension: see worker/agent/network_watch.py
     early_ports: tuple[int, ...] = ()  # extension: the `backend_ports` that are open while the task is not ready yet
+    unopened_ports: tuple[int, ...] = ()  # extension: the `backend_ports` that were closed when it counted as ready
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
@@ -155,6 +156,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `project_files`: the stack's generation of each project volume that it mounts.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
     - `backend_ports`: its service's `listening_ports`. With `backend_ports_optional`, it need not open them to succeed.
+    - `drains_connections`: it is being stopped with the `start-first` order, so its open connections get time to close.
 
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
@@ -187,6 +189,7 @@ class Task(Object, frozen=True, kw_only=True):
     route_ports: tuple[int, ...] = ()
     backend_ports: tuple[int, ...] = ()
     backend_ports_optional: bool = False
+    drains_connections: bool = False
     project_files: dict[str, FilesGeneration] | None = None
     job_iteration: Version | None = None
     restarts: tuple[datetime, ...] = ()

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ESTABLISHED, SYN_RECEIVED, FIN_WAIT1, LISTEN = "01", "03", "04", "0A"  # TCP states, as the kernel prints them
+CLOSE_WAIT = "08"
 
 
 class TcpSocket(NamedTuple):

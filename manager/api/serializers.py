@@ -208,6 +208,7 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )
     raw.pop("ClosedPorts", None)
+    raw.pop("UnopenedPorts", None)
     raw.pop("RestoreError", None)
     raw.pop("RecordedReason", None)
     if status.reason:

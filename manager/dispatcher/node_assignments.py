@@ -32,6 +32,7 @@ from common.model import (
 )
 from common.model.feature_gates import (
     BACKEND_PORTS,
+    CONNECTION_DRAINS,
     ENDPOINT_DEPENDENCIES,
     FILE_GENERATIONS,
     FORMER_SERVICES,
@@ -50,7 +51,7 @@ from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, r
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.state.foreign_images import find_foreign_images
-from manager.state.holds import backend_ports, is_restoring_version_without_ports
+from manager.state.holds import backend_ports, drains_connections, is_restoring_version_without_ports
 from manager.state.path_files import find_task_generations
 from manager.state.policy import must_reopen_ports
 from manager.state.slots import is_job
@@ -109,6 +110,7 @@ class NodeAssignments:
         self._on_dirty = on_dirty
         self._supports_backend_ports = BACKEND_PORTS in features
         self._supports_port_holds = PORT_HOLDS in features
+        self._supports_connection_drains = CONNECTION_DRAINS in features
         self._supports_endpoint_dependencies = ENDPOINT_DEPENDENCIES in features
         self._supports_file_generations = FILE_GENERATIONS in features
         self._supports_peer_liveness = PEER_LIVENESS in features
@@ -315,6 +317,7 @@ class NodeAssignments:
             files = find_task_generations(view, service, resolved.spec) if self._supports_file_generations else None
             resolved = replace(
                 self._with_backend_ports(view, service, resolved),
+                drains_connections=self._supports_connection_drains and drains_connections(view, service, task),
                 project_files=files,
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
                 route_ports=self._route_ports(service, task),

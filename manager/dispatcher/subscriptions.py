@@ -32,7 +32,7 @@ from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_selections import StandbySelections
 from manager.state.holds import backend_ports
-from manager.state.specs import only_secrets_or_configs_differ, route_ports, task_route_ports
+from manager.state.specs import is_rolling_back, only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.state.standby import find_service_placements, find_standby_groups, standby_group
 from manager.store.base import ObjectChange, StoreView
 from manager.store.host_path_keys import service_read_only_path_keys
@@ -332,7 +332,8 @@ def _affects_standby(before: Service, after: Service) -> bool:
 def _backend_ports_changed(before: Service, after: Service) -> bool:
     if backend_ports(before) != backend_ports(after):
         return True
-    return bool(backend_ports(after)) and before.policy != after.policy
+    has_policy_changed = before.policy != after.policy or is_rolling_back(before) != is_rolling_back(after)
+    return bool(backend_ports(after)) and has_policy_changed
 
 
 def _route_ports_changed(before: Service, after: Service) -> bool:

@@ -15,14 +15,23 @@ from manager.state.dependencies import is_rollout_settled, resolve_dependency
 from manager.state.policy import is_exposed
 from manager.state.replacement import is_replacing_task
 from manager.state.slots import should_task_run
+from manager.state.specs import is_rolling_back
 from manager.state.task_condition import find_previous_task
 from manager.state.task_counts import count_service_tasks
+from manager.state.update_order import starts_replacement_first
 from manager.store.base import StoreView
 
 
 def backend_ports(service: Service) -> tuple[int, ...]:
     """Return the ports that the worker waits for when a task starts and stops. A stopped service does not wait."""
     return () if service.stopped or service.pending_delete else service.listening_ports
+
+
+def drains_connections(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the worker waits for a stopping task's connections. With `stop-first`, that would prolong the gap."""
+    if should_task_run(task) or not backend_ports(service):
+        return False
+    return starts_replacement_first(view, service, task, rollback=is_rolling_back(service))
 
 
 def is_restoring_version_without_ports(view: StoreView, service: Service) -> bool:

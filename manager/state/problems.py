@@ -9,13 +9,14 @@ from itertools import islice
 from typing import NamedTuple
 
 from common.model import Service, Task
-from common.model.task import ClosedPorts
+from common.model.task import UNIX_SOCKET_PORT, ClosedPorts
 from common.protocol.checkup import ERROR, WARNING
 from common.reasons import Reason
 from common.text.listening_ports import format_ports
 from common.web.service_routes import explicit_web_routes
 from manager.state.canary import awaits_approval, is_update_paused
 from manager.state.health import CONVERGING, FAILING, HEALTHY, ServiceHealth
+from manager.state.holds import reported_ports
 from manager.state.recent_restarts import RecentRestarts
 from manager.state.runs import last_run_error
 from manager.state.task_counts import tasks_in_phase
@@ -109,6 +110,25 @@ def find_closed_ports(view: StoreView, service: Service) -> ClosedPorts:
 
 
 def find_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+    return _find_exposed_port_problem(view, service) or _find_unopened_port_problem(view, service)
+
+
+def _find_unopened_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+    """Report ports on which only a task's predecessor listened. That is a warning, because a release is free to stop listening."""
+    tasks = islice(tasks_in_phase(view, service, "running"), _MAX_SAMPLED_TASKS)
+    unopened = {port for task in tasks for port in task.status.unopened_ports if port not in reported_ports(task)}
+    if not unopened:
+        return None
+
+    name = service.spec.name
+    tcp_ports = unopened - {UNIX_SOCKET_PORT}
+    listener = format_ports(tcp_ports) if tcp_ports else "the Unix socket"
+    text = f"service {name} has not opened {listener}, on which its previous task accepted connections"
+    remedy = f"check `shoal service logs {name}`; if that is intended, the service's next update clears this warning"
+    return ServiceProblem(PORT, WARNING, text, remedy)
+
+
+def _find_exposed_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
     """Report published and routed ports on which the tasks do not listen. Unused extra published ports are only a warning."""
     report = find_closed_ports(view, service)
     if not report.ports:

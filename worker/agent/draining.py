@@ -7,8 +7,9 @@ response within DRAIN_TIMEOUT, the task is stopped anyway.
 Requests in progress are counted in the task's own network namespace, which covers the proxies of all nodes, including replaced
 HAProxy processes. The proxies close their idle connections to the task (worker/proxy/servers.py).
 
-Connections from other services cannot be counted, because an idle one looks like a slow response. They get VIP_DRAIN_TIME, and the
-application finishes them after its stop signal.
+On a connection from another service or a published port, idleness looks like a slow response. With `start-first`, waiting delays no
+client, so those connections get up to CONNECTION_DRAIN_TIMEOUT to close. Otherwise they get VIP_DRAIN_TIME. The application finishes the
+remaining ones after its stop signal.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from ipaddress import ip_interface
 
 from common.aio.singleflight import Singleflight
 from common.model import SECOND, Task
-from common.net.tcp_sockets import ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
+from common.net.tcp_sockets import CLOSE_WAIT, ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
 from common.protocol import wire
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 
@@ -29,9 +30,13 @@ REQUEST_POLL_INTERVAL = 0.1  # seconds
 # seconds; the proxy holds new requests for a minute, which one open WebSocket must not use up
 MAX_WAIT_WHILE_HELD = 20.0
 VIP_DRAIN_TIME = 1.0  # seconds for the last connections from other services to be accepted
+CONNECTION_DRAIN_TIMEOUT = 10.0  # seconds
 _ACTIVE_STATES = (SYN_RECEIVED, ESTABLISHED, FIN_WAIT1)  # in FIN_WAIT1, the end of a response may still be unsent
+_OPEN_STATES = (*_ACTIVE_STATES, CLOSE_WAIT)  # a client may close its side before it reads the response
 
 Send = Callable[[wire.Message], Awaitable[None]]
+ListSockets = Callable[[], Awaitable[Sequence[TcpSocket]]]
+SocketFilter = Callable[[TcpSocket], bool]
 
 
 def request_wait_limit(task: Task, endpoints: Iterable[wire.ServiceEndpoint], timeout: int | None = None) -> float:
@@ -44,26 +49,60 @@ def request_wait_limit(task: Task, endpoints: Iterable[wire.ServiceEndpoint], ti
     return min(limit, MAX_WAIT_WHILE_HELD) if is_held else limit
 
 
-async def wait_for_requests(
-    task: Task, ports: Collection[int], list_connections: Callable[[], Awaitable[Sequence[TcpSocket]]], limit: float
-) -> None:
-    """Wait until the task has no connections to `ports` from the ingress network, for at most `limit` seconds.
+def should_wait_for_connections(task: Task, endpoints: Iterable[wire.ServiceEndpoint]) -> bool:
+    """Return whether the managers have asked for the wait, and another task serves meanwhile."""
+    if not task.drains_connections or task.status.state.terminal:
+        return False
+    backends = (each for endpoint in endpoints if endpoint.service_id == task.service_id for each in endpoint.backends)
+    return any(backend.ready and backend.task_id != task.id for backend in backends)
 
-    Connections from other services do not count, because their pools would stay open until the task stops.
-    """
+
+async def wait_for_requests(task: Task, ports: Collection[int], list_connections: ListSockets, limit: float) -> None:
+    """Wait until the task has no connections to `ports` from the ingress network, for at most `limit` seconds."""
+    is_routed = _build_route_filter(task, ports)
+
+    def is_request(connection: TcpSocket) -> bool:
+        return connection.state in _ACTIVE_STATES and is_routed(connection)
+
+    await _wait_until_closed(is_request, list_connections, limit)
+
+
+async def wait_for_connections(
+    task: Task, route_ports: Collection[int], list_listeners: ListSockets, list_connections: ListSockets
+) -> None:
+    """Wait a limited time until the task has no connections from other services or published ports."""
+    await asyncio.sleep(VIP_DRAIN_TIME)
+    ports = {listener.local_port for listener in await list_listeners()}
+    is_routed = _build_route_filter(task, route_ports)
+
+    def is_from_client(connection: TcpSocket) -> bool:
+        if connection.state not in _OPEN_STATES or connection.local_port not in ports:
+            return False
+        is_internal = connection.remote_address.is_loopback or connection.remote_address == connection.local_address
+        return not is_internal and not is_routed(connection)
+
+    await _wait_until_closed(is_from_client, list_connections, CONNECTION_DRAIN_TIMEOUT - VIP_DRAIN_TIME)
+
+
+def _build_route_filter(task: Task, ports: Collection[int]) -> SocketFilter:
     ingress = (a for a in task.networks_attachments if a.network and a.network.spec.ingress)
     interfaces = [ip_interface(address) for attachment in ingress for address in attachment.addresses]
     addresses = {interface.ip for interface in interfaces}
 
-    def is_request(connection: TcpSocket) -> bool:
+    def is_routed(connection: TcpSocket) -> bool:
+        if connection.local_port not in ports or connection.remote_address in addresses:
+            return False
         # A server that has bound its own name receives the proxy's connections at another address.
         is_from_ingress = any(connection.remote_address in interface.network for interface in interfaces)
-        is_routed = connection.local_port in ports and (connection.local_address in addresses or is_from_ingress)
-        return is_routed and connection.state in _ACTIVE_STATES and connection.remote_address not in addresses
+        return connection.local_address in addresses or is_from_ingress
 
+    return is_routed
+
+
+async def _wait_until_closed(is_awaited: SocketFilter, list_connections: ListSockets, limit: float) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(limit):
-            while any(map(is_request, await list_connections())):  # noqa: ASYNC110 (there is no event to wait for)
+            while any(map(is_awaited, await list_connections())):  # noqa: ASYNC110 (there is no event to wait for)
                 await asyncio.sleep(REQUEST_POLL_INTERVAL)
 
 

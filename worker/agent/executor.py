@@ -28,6 +28,8 @@ from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.draining import (
     VIP_DRAIN_TIME,
     request_wait_limit,
+    should_wait_for_connections,
+    wait_for_connections,
     wait_for_requests,
 )
 from worker.agent.metrics import SessionMetrics
@@ -106,7 +108,7 @@ class TaskActionExecutor:
         return TaskActionResult(action=action)
 
     async def wait_for_requests(self, task_id: str, ports: Sequence[int], timeout: int | None = None) -> None:
-        """Wait until the task has responded to the requests in progress on `ports`, and briefly for other services.
+        """Wait until the task has responded to the requests in progress on `ports`, and for its other clients.
 
         See `request_wait_limit` for `timeout`.
         """
@@ -116,10 +118,14 @@ class TaskActionExecutor:
             return
 
         limit = request_wait_limit(task, assignments.endpoints.values(), timeout)
+        list_listeners = partial(self._list_sockets, task_id, listening=True)
+        list_connections = partial(self._list_sockets, task_id, listening=False)
         waits = []
         if ports:
-            waits.append(wait_for_requests(task, ports, partial(self._list_sockets, task_id, listening=False), limit))
-        if task.backend_ports:
+            waits.append(wait_for_requests(task, ports, list_connections, limit))
+        if timeout is None and should_wait_for_connections(task, assignments.endpoints.values()):
+            waits.append(wait_for_connections(task, ports, list_listeners, list_connections))
+        elif task.backend_ports:
             waits.append(asyncio.sleep(min(VIP_DRAIN_TIME, limit)))
         await asyncio.gather(*waits)
 

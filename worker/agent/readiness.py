@@ -74,6 +74,12 @@ class PortReadiness:
             return "healthy"
         return self.backend_health(ports, timeout)
 
+    def find_unopened_ports(self, ports: Collection[int]) -> tuple[int, ...]:
+        """Return the closed ones of `ports`, except for ephemeral ports that others have replaced."""
+        closed = sorted(set(ports) - self.open_ports)
+        has_new_ephemeral_port = any(port >= FIRST_EPHEMERAL_PORT for port in self.other_ports)
+        return tuple(port for port in closed if port < FIRST_EPHEMERAL_PORT or not has_new_ephemeral_port)
+
     def describe_backend_wait(self, ports: Collection[int]) -> str:
         port = min(set(ports) - self.open_ports)
         if port == UNIX_SOCKET_PORT:

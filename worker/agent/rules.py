@@ -91,6 +91,13 @@ class TrackedTask:
         return tuple(port for port in self.task.backend_ports if port in opened)
 
     @property
+    def unopened_ports(self) -> tuple[int, ...]:
+        """Return the predecessor's ports that were still closed when the wait for them ended."""
+        if self.awaited_ports and not self.route_ports and self.health == "healthy":
+            return self.readiness.find_unopened_ports(self.awaited_ports)
+        return self.status.unopened_ports
+
+    @property
     def is_unhealthy_despite_listening(self) -> bool:
         unhealthy_at = self.status.up_since
         if unhealthy_at is None or self.health != "unhealthy" or self.awaited_ports or not self.checked_ports:
@@ -398,6 +405,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         ),
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         network_use=tracked.status.network_use,
+        unopened_ports=tracked.unopened_ports,
         web_port=observed.web_port,
         hostname=hostname_to_report(tracked.task, observed.hostname),
         dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",

@@ -7,13 +7,14 @@ from itertools import chain, repeat
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
-from common.model import EPOCH, Task, WebRoute
+from common.model import EPOCH, Task, TaskState, TaskStatus, WebRoute
 from common.model.task import NetworkUse
-from common.net.tcp_sockets import LISTEN, TcpSocket
+from common.net.tcp_sockets import CLOSE_WAIT, ESTABLISHED, LISTEN, TcpSocket
 from common.protocol.wire import Assignments, Backend, ServiceEndpoint
 from tests.harness import virtual_time
-from worker.agent.draining import VIP_DRAIN_TIME
+from worker.agent.draining import CONNECTION_DRAIN_TIMEOUT, VIP_DRAIN_TIME
 from worker.agent.executor import TaskActionExecutor
 from worker.agent.network_watch import NetworkObservation, NetworkUseWatcher, merge_network_use
 from worker.network.services.balance import nft_frontend_update_script
@@ -37,6 +38,47 @@ def test_listening_task_drains_for_a_fixed_time(ports: tuple[int, ...], timeout:
         assert round(clock() - start) == wait
 
     virtual_time.run(scenario)
+
+
+OLD_TASK = Task(id="t1", service_id="app", backend_ports=(9000,), drains_connections=True)
+INBOUND = TcpSocket(ESTABLISHED, ip_address("10.0.0.5"), 9000, ip_address("10.0.0.9"))
+
+
+def time_drain(
+    task: Task = OLD_TASK, connection: TcpSocket = INBOUND, closes_after: int = 60, is_replaced: bool = True
+) -> int:
+    endpoint = ServiceEndpoint(**APP, backends=[Backend(task_id="t2", address="10.0.0.6", ready=is_replaced)])
+    assignments = Assignments(tasks={"t1": task}, endpoints={endpoint.id: endpoint})
+    connections = [connection]
+
+    async def list_sockets(_: str, *, listening: bool) -> list[TcpSocket]:
+        return [INBOUND._replace(state=LISTEN)] if listening else connections
+
+    async def drain(loop: asyncio.AbstractEventLoop) -> int:
+        started_at = loop.time()
+        loop.call_later(closes_after, connections.clear)
+        host = Mock(list_tcp_sockets=list_sockets)
+        await TaskActionExecutor(host, Mock(), lambda: assignments, Mock(), AsyncMock()).wait_for_requests("t1", ())
+        return round(loop.time() - started_at)
+
+    return virtual_time.run(drain)
+
+
+@pytest.mark.parametrize(
+    ("situation", "wait"),
+    [
+        ({}, CONNECTION_DRAIN_TIMEOUT),
+        ({"closes_after": 5}, 5),
+        ({"closes_after": 5, "connection": INBOUND._replace(state=CLOSE_WAIT)}, 5),
+        ({"connection": INBOUND._replace(local_port=41000)}, VIP_DRAIN_TIME),
+        ({"connection": INBOUND._replace(remote_address=ip_address("127.0.0.1"))}, VIP_DRAIN_TIME),
+        ({"is_replaced": False}, VIP_DRAIN_TIME),
+        ({"task": replace(OLD_TASK, drains_connections=False)}, VIP_DRAIN_TIME),
+        ({"task": replace(OLD_TASK, status=TaskStatus(state=TaskState.ORPHANED))}, VIP_DRAIN_TIME),
+    ],
+)
+def test_replaced_task_waits_for_the_connections_of_its_clients(situation: dict, wait: float) -> None:
+    assert time_drain(**situation) == wait
 
 
 def watch_task(states: str = "") -> list[NetworkObservation]:
