@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Service, Task, TaskState
-from common.model.feature_gates import CONNECTION_DRAINS, PORT_HOLDS, SUPPORTED_FEATURES
+from common.model.feature_gates import CONNECTION_DRAINS, ENDPOINT_DEPENDENCIES, PORT_HOLDS, SUPPORTED_FEATURES
 from common.model.service_policy import BackendRole
 from common.model.task import MAX_HOLD_TIME, NetworkUse
-from common.protocol.wire import ServiceEndpoint
+from common.protocol.wire import Assignments, ServiceEndpoint
 from common.reasons import Reason
 from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
 from manager.dispatcher.node_assignments import NodeAssignments
@@ -367,6 +367,12 @@ def test_older_worker_neither_requires_optional_ports_nor_blocks_a_started_task(
     assert {(each.awaits_replacement, each.held_vip_ports) for each in sent.endpoints.values()} == {(False, ())}
 
 
+def assign(shop: Shop, without: str = "") -> Assignments:
+    """Return the assignments of a node that lacks the feature `without`."""
+    node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, {*SUPPORTED_FEATURES} - {without})
+    return node.take_snapshot(shop.view)
+
+
 def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:
     optional = {"condition": "service_started", "required": False}
     depends_on = {"db": {"condition": "service_started"}, "search": optional}
@@ -376,7 +382,7 @@ def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() 
 
 
 def test_service_that_has_completed_is_dormant() -> None:
-    shop = Shop(app=define(restart="no"))
+    shop = Shop(app=define(deploy={"restart_policy": {"condition": "none"}}))
     assert not shop.vip().is_dormant
     shop.report(state=TaskState.COMPLETE)
     shop.advance(1)
@@ -389,7 +395,8 @@ def test_service_that_has_completed_is_dormant() -> None:
 def test_old_task_drains_its_connections_only_with_start_first(keys: dict, drains: bool) -> None:
     shop = Shop(app=define(**keys))
     shop.deploy(app=define(start=2, **keys))
-    shop.finish_update()
+    for _ in range(4):
+        shop.advance(1)
 
     sent = {task.desired_state: task.drains_connections for task in assign(shop).tasks.values()}
     assert sent == {TaskState.SHUTDOWN: drains, TaskState.RUNNING: False}

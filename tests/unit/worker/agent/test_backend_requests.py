@@ -50,18 +50,20 @@ def time_drain(
     endpoint = ServiceEndpoint(**APP, backends=[Backend(task_id="t2", address="10.0.0.6", ready=is_replaced)])
     assignments = Assignments(tasks={"t1": task}, endpoints={endpoint.id: endpoint})
     connections = [connection]
+    durations = []
 
     async def list_sockets(_: str, *, listening: bool) -> list[TcpSocket]:
         return [INBOUND._replace(state=LISTEN)] if listening else connections
 
-    async def drain(loop: asyncio.AbstractEventLoop) -> int:
+    async def drain(loop: asyncio.AbstractEventLoop) -> None:
         started_at = loop.time()
         loop.call_later(closes_after, connections.clear)
         host = Mock(list_tcp_sockets=list_sockets)
         await TaskActionExecutor(host, Mock(), lambda: assignments, Mock(), AsyncMock()).wait_for_requests("t1", ())
-        return round(loop.time() - started_at)
+        durations.append(loop.time() - started_at)
 
-    return virtual_time.run(drain)
+    virtual_time.run(drain)
+    return round(durations[0])
 
 
 @pytest.mark.parametrize(

@@ -237,3 +237,16 @@ def test_open_ports_are_reported_before_the_task_is_ready_but_not_while_it_stops
     stopping = replace(RUNNING, health="starting", is_stopping=True)
     started.record(started.reconciler.on_container_change("t1", stopping, NOW))
     assert not started.status.early_ports
+
+
+@pytest.mark.parametrize(("opened", "unopened"), [((), (8000, 41000)), ((39000,), (8000,)), ((8000, 39000), ())])
+def test_ready_task_reports_the_earlier_ports_that_it_has_not_opened(
+    opened: tuple[int, ...], unopened: tuple[int, ...]
+) -> None:
+    started = StartedTask(80)
+    started.assign(replace(started.task, route_ports=(), backend_ports=(8000, 41000), backend_ports_optional=True))
+    started.check()
+    assert not started.status.unopened_ports
+
+    started.check(*map(tcp_socket, opened), after=MAX_HOLD_TIME)
+    assert (started.status.healthy, started.status.unopened_ports) == (True, unopened)
