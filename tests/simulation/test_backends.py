@@ -393,13 +393,12 @@ def test_service_that_has_completed_is_dormant() -> None:
     ("keys", "drains"), [({"deploy": OVERLAP}, True), ({"ports": ["9000:9000"]}, True), ({}, False)]
 )
 def test_old_task_drains_its_connections_only_with_start_first(keys: dict, drains: bool) -> None:
-    shop = Shop(app=define(**keys))
+    shop = Shop(nginx=NGINX, app=define(**keys))
     shop.deploy(app=define(start=2, **keys))
-    for _ in range(4):
-        shop.advance(1)
+    shop.finish_update()
 
-    sent = {task.desired_state: task.drains_connections for task in assign(shop).tasks.values()}
-    assert sent == {TaskState.SHUTDOWN: drains, TaskState.RUNNING: False}
+    sent = {(task.desired_state, task.drains_connections) for task in assign(shop).tasks.values()}
+    assert sent == {(TaskState.SHUTDOWN, drains), (TaskState.RUNNING, False)}
     assert not any(task.drains_connections for task in assign(shop, without=CONNECTION_DRAINS).tasks.values())
 
 
