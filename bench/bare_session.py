@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from types import SimpleNamespace
 from typing import Any
 
+from common.protocol.wire import LoadReport, LoadRequest
 from common.settings import DaemonSettings
 from worker.agent.base import SessionMembership, TaskContainerHost
 from worker.agent.client import ManagerSession
@@ -23,6 +25,10 @@ async def _skip(*_: object) -> None:
 
 async def _no_findings(repair: bool) -> tuple[()]:
     return ()
+
+
+async def _report_no_load(request: LoadRequest) -> LoadReport:
+    return LoadReport(id=request.id, at=time.monotonic())
 
 
 def _stub(**attributes: object) -> Any:
@@ -52,7 +58,7 @@ class BareSession(ManagerSession):
             locator=_stub(report_blobs_to_manager=_skip, receive=_ignore),
             peer_server=_stub(address="", wait_for_address=_skip, apply_update=_ignore),
             checkup=_no_findings,
-            usage=_stub(run=_skip, send_reports=_skip),
+            usage=_stub(run=_skip, send_reports=_skip, measure_load=_report_no_load),
             lease=_stub(run=_skip, set_desired=_ignore, record_leader_ack=_ignore, heartbeat_timestamp=lambda: 0.0),
             volumes=_stub(
                 hand_over_moving_volumes=_skip,

@@ -34,9 +34,9 @@ from common.identity.manager_start import encode_manager_start as encode_start
 from common.model import SECOND, Cluster, Node
 from common.model.node import DispatcherConfig
 from common.settings import DaemonSettings, encode_settings
+from manager.log_backend import open_store_log
 from manager.state.bootstrap import bootstrap_changes
 from manager.store.base import PutObject
-from manager.store.raft.log import RaftLog
 from manager.store.store import open_store
 
 MANAGER = "manager"
@@ -98,7 +98,14 @@ class HollowCluster(NamedTuple):
     directory: Path
 
     def manager_cpu_seconds(self) -> float:
-        return _cpu_seconds(self.manager)
+        return process_cpu_seconds(self.manager)
+
+    def manager_peak_mb(self) -> float:
+        return _peak_memory_mb(self.manager)
+
+    def count_started(self) -> int:
+        """Return the number of containers that the workers have started so far."""
+        return _read_progress(self.directory, self.workers)[1]
 
     def count_peers(self) -> int:
         """Return the total number of network peers known to all workers."""
@@ -108,22 +115,25 @@ class HollowCluster(NamedTuple):
         return _count_running_tasks(self.client)
 
 
-def measure(nodes: int, tasks: int, processes: int = 1) -> RunStats:
+def measure(nodes: int, tasks: int, processes: int = 1, *, store: str = "raft") -> RunStats:
     with tempfile.TemporaryDirectory(prefix="shoal-hollow-", dir=_TMPFS) as name:
-        return _measure(Path(name), nodes, tasks, processes)
+        return _measure(Path(name), nodes, tasks, processes, store)
 
 
-def _measure(directory: Path, nodes: int, tasks: int, processes: int) -> RunStats:
+def _measure(directory: Path, nodes: int, tasks: int, processes: int, store: str) -> RunStats:
     with ExitStack() as stack:
-        manager, client = stack.enter_context(_run_manager(directory, nodes))
-        before, started_at = _cpu_seconds(manager), time.monotonic()
+        manager, client = stack.enter_context(_run_manager(directory, nodes, store))
+        before, started_at = process_cpu_seconds(manager), time.monotonic()
         workers = [stack.enter_context(_run_workers(directory, *part)) for part in _partition_nodes(nodes, processes)]
         poll_until(lambda: _read_progress(directory, *workers)[0] >= nodes, WAIT_TIMEOUT)
         connected = poll_until(lambda: _count_ready_nodes(client) >= nodes, WAIT_TIMEOUT) - started_at
-        connect_cpu = _cpu_seconds(manager) - before
-        at_work = _cpu_seconds(manager), sum(map(_cpu_seconds, workers))
+        connect_cpu = process_cpu_seconds(manager) - before
+        at_work = process_cpu_seconds(manager), sum(map(process_cpu_seconds, workers))
         placed = _time_placement(client, tasks, lambda: _read_progress(directory, *workers)[1])
-        manager_cpu, workers_cpu = _cpu_seconds(manager) - at_work[0], sum(map(_cpu_seconds, workers)) - at_work[1]
+        manager_cpu, workers_cpu = (
+            process_cpu_seconds(manager) - at_work[0],
+            sum(map(process_cpu_seconds, workers)) - at_work[1],
+        )
         return RunStats(
             connect=connected,
             placed=placed,
@@ -136,9 +146,12 @@ def _measure(directory: Path, nodes: int, tasks: int, processes: int) -> RunStat
 
 
 @contextmanager
-def _run_manager(directory: Path, nodes: int) -> Iterator[tuple[subprocess.Popen[bytes], ApiClient]]:
+def _run_manager(
+    directory: Path, nodes: int, store: str = "raft"
+) -> Iterator[tuple[subprocess.Popen[bytes], ApiClient]]:
     """Start a manager whose cluster has this many nodes, and yield its process and a client."""
-    settings = DaemonSettings(root=directory / "manager", state=directory)
+    settings = DaemonSettings(root=directory / "manager", state=directory, store=store)
+    settings.root.mkdir()
     asyncio.run(_seed_store(settings, nodes))
     (directory / "settings.json").write_bytes(encode_settings(settings))
     command = [sys.executable, "-m", "shoal", "manager", str(directory / "settings.json"), str(os.getpid())]
@@ -184,14 +197,15 @@ def _read_progress(directory: Path, *workers: subprocess.Popen[bytes]) -> tuple[
 
 def _idle_cpu_percent(process: subprocess.Popen[bytes]) -> float:
     time.sleep(2)
-    before = _cpu_seconds(process)
+    before = process_cpu_seconds(process)
     time.sleep(IDLE_SECONDS)
-    return (_cpu_seconds(process) - before) / IDLE_SECONDS * 100
+    return (process_cpu_seconds(process) - before) / IDLE_SECONDS * 100
 
 
 async def _seed_store(settings: DaemonSettings, nodes: int) -> None:
     """Seed the store with nodes that have already joined."""
-    async with open_store(RaftLog(settings.root / "raft", MANAGER)) as store:
+    backend = open_store_log(settings, ManagerStartParams(standalone_identity(MANAGER)), None)
+    async with open_store(backend.log) as store:
         await store.commit(bootstrap_changes(store.view(), MANAGER, settings.overlay_address_pools))
         [cluster] = store.view().all(Cluster)
         dispatcher = DispatcherConfig(heartbeat_period=HEARTBEAT_GRACE_PERIOD)
@@ -244,7 +258,7 @@ def _count_running_tasks(client: ApiClient) -> int:
     return sum(service["ServiceStatus"]["RunningTasks"] for service in client.get("/services?status=1"))
 
 
-def _cpu_seconds(process: subprocess.Popen[bytes]) -> float:
+def process_cpu_seconds(process: subprocess.Popen[bytes]) -> float:
     fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 

@@ -10,6 +10,7 @@ import asyncio
 import gc
 import sys
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from bench.bare_session import BareSession
 from bench.static_membership import StaticMembership
 from common.errors import NotFound
 from common.model import Network, Task, WireGuard
-from common.net.tcp_sockets import TcpSocket
+from common.net.tcp_sockets import LISTEN, TcpSocket
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, LogRequest, Peer, ServiceEndpoint
@@ -33,6 +34,8 @@ from worker.runtime.base import LogLine, LogReader
 
 CONNECT_BATCH_SIZE = 50
 REPORT_INTERVAL = 0.02  # seconds
+LISTENING_PORT = 80  # of every container
+_LISTENER = TcpSocket(LISTEN, IPv4Address(0), LISTENING_PORT, IPv4Address(0))
 
 
 def hollow_node_id(number: int) -> str:
@@ -69,7 +72,7 @@ class HollowHost:
         return self._update_container(task_id, phase=ContainerPhase.RUNNING, pid=1)
 
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
-        return []
+        return [_LISTENER] if listening else []
 
     async def forward_ingress_port(self, task_id: str, listener: TcpSocket) -> None:
         pass

@@ -12,8 +12,8 @@ _NODE_PROGRAMS = ("ip", "nsenter", "conmon", "crun", "busybox", "docker")
 _LAB_PROGRAMS = (*_NODE_PROGRAMS, "nft", "tc")
 # all other benchmarks need _NODE_PROGRAMS
 _PROGRAMS_BY_BENCHMARK = {
-    **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "stall", "mesh"), ()),
-    **dict.fromkeys(("managers", "etcd_log"), ("etcd",)),
+    **dict.fromkeys(("consensus", "scheduler", "hollow", "scale", "stall", "mesh", "routed_services"), ()),
+    **dict.fromkeys(("managers", "etcd_log", "hollow_etcd"), ("etcd",)),
     **dict.fromkeys(("reach", "changes", "project_files", "changed_file"), _LAB_PROGRAMS),
     "remote_up": (*_LAB_PROGRAMS, "ssh", "curl", "mkfs.ext4"),
     "follow": (*_LAB_PROGRAMS, "git", "curl", "ss"),
@@ -29,6 +29,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "overlay_vms": (*_LAB_PROGRAMS, "wg", "qemu-system-x86_64"),
     "failing_site": (*_NODE_PROGRAMS, "haproxy", "curl"),
+    "many_routes": (*_NODE_PROGRAMS, "haproxy", "curl"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),
