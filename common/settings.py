@@ -152,12 +152,12 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
         """Return the address pools for a new cluster's overlay networks.
 
         Allocation starts in a range that LANs, VPNs and clouds rarely use. Each additional daemon on a machine starts with a
-        separate /20.
+        separate /20, and takes its ingress network from the surrounding /16.
         """
         if not self.instance_suffix:
             return ["10.83.0.0/16", "10.0.0.0/8"]
         number = int(self.instance_suffix[:3], 16) << 4
-        return [f"10.{number >> 8}.{number & 255}.0/20", "10.0.0.0/8"]
+        return [f"10.{number >> 8}.{number & 255}.0/20", f"10.{number >> 8}.0.0/16", "10.0.0.0/8"]
 
     @property
     def socket(self) -> Path:

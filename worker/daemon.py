@@ -17,6 +17,7 @@ from aiohttp import web
 from common.aio.supervise import run_with_restarts
 from common.api.http import Handler
 from common.disk_settings import parse_disk_amount, parse_image_retention
+from common.protocol.checkup import DoctorFinding
 from common.settings import DaemonSettings
 from common.web.failing_requests import ERROR_LOG_NAME
 from worker.agent.backend_filter import UnreachableBackendFilter
@@ -115,6 +116,7 @@ from worker.membership.lifecycle import SwarmLifecycle
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 from worker.network.assembly.networks import LocalNetworkManager
+from worker.network.doctor.capacity import find_local_address_shortages
 from worker.network.kernel import nft
 from worker.network.liveness.resetter import ConnectionResetter
 from worker.peers.client import PeerClient
@@ -226,8 +228,11 @@ class WorkerDaemon:
         stack.push_async_callback(self._importer.close)
         self._create_storage()
         self._create_disk_maintenance()
-        self._checker = NodeDoctor(self._settings, self._membership, extra_findings=self._backups.findings)
+        self._checker = NodeDoctor(self._settings, self._membership, extra_findings=self._list_component_findings)
         self._session = self._create_session()
+
+    def _list_component_findings(self) -> list[DoctorFinding]:
+        return [*self._backups.findings(), *find_local_address_shortages(self._networks.list())]
 
     def _node_id(self) -> str:
         return self._membership.node_id

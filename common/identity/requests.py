@@ -59,6 +59,7 @@ class CertificateResponse(msgspec.Struct, frozen=True, kw_only=True, omit_defaul
     unlock_key: str | None = None
     backup_id: str = ""  # this and the next field are as in Cluster
     is_rehearsal: bool = False
+    overlay_subnets: dict[str, str] = {}  # network names by subnet, only in the response to a join
 
 
 async def fetch_root_certificate(address: str, token: str) -> str:

@@ -38,6 +38,7 @@ from manager.auth.ca.authorizer import PEER_KEY
 from manager.auth.ca.removal import effective_role
 from manager.auth.ca.tokens import build_join_tokens, role_for_join_token
 from manager.context import Context
+from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.state import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, PutObject, StoreView
@@ -89,7 +90,8 @@ class NodeCertificateApi(Endpoints):
         audit.set_audit_action("join by a token")
         caller.set_caller(Caller(role="", address=request.remote or ""))
         await self._context.transact(build)
-        return http.json_response(response)
+        subnets = {str(subnet): network.spec.name for network, subnet in subnets_with_networks(self._context.view)}
+        return http.json_response(replace(response, overlay_subnets=subnets))
 
     async def renew(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, RenewCertificateRequest)

@@ -38,7 +38,9 @@ from manager.auth.ca.authorizer import PEER_KEY, is_manager_request
 from manager.context import Context
 from manager.findings.finder import create_finder, list_subjects
 from manager.findings.finding import Finding
+from manager.findings.nodes import address_findings
 from manager.findings.store import add_store_failure, check_store
+from manager.scheduling.allocator.nodes import NodeAddressChecker
 from manager.state.lookup import find_object, node_name, require_object
 from manager.store.base import StoreView
 
@@ -107,12 +109,14 @@ class DoctorApi(Endpoints):
         return [*dict.fromkeys(finding for check in checks for finding in run_doctor_check(check_cluster, check))]
 
     async def _verify_data_path(self, references: Sequence[str]) -> ClusterCheckup:
-        """Test only the data path of these nodes. A cluster's only node has none, and counts as verified."""
+        """Test only the addresses and data path of these nodes. A cluster's only node has no data path, and counts as verified."""
         view = self._context.view
         nodes = [*{node.id: node for node in (require_object(view, Node, name) for name in references)}.values()]
         probed, findings = await check_data_path(view, nodes, self._context.dispatcher.check_node_network)
         names = sorted(node_name(node) for node in nodes if node.id in probed or view.count(Node) == 1)
-        return ClusterCheckup(nodes=names, findings=findings)
+        addresses = NodeAddressChecker(view)
+        warnings = [finding.to_doctor_finding() for node in nodes for finding in address_findings(node, addresses)]
+        return ClusterCheckup(nodes=names, findings=[*findings, *warnings])
 
     async def _check_node(
         self, node: Node, body: CheckupRequest, slots: asyncio.Semaphore

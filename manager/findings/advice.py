@@ -7,11 +7,13 @@ from collections.abc import Iterator
 from common.model import (
     SECOND,
     Cluster,
+    Network,
     Node,
     RegistryContent,
     Service,
     VolumePlacement,
 )
+from common.net.subnet_warnings import describe_address_shortage, describe_shortage_remedy
 from common.protocol.checkup import WARNING
 from common.upgrade_lease import HEARTBEAT_LABEL, find_active_lease
 from common.web.service_routes import explicit_web_routes, is_private_hostname
@@ -19,6 +21,7 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.findings.finding import Finding, Kind
 from manager.registry.replication import is_fully_replicated
+from manager.scheduling.allocator.addresses import AddressAllocator
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, summarize_names
 from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
@@ -43,6 +46,14 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
     yield from find_unencrypted_networks(view)
     yield from find_missing_ipv6(view)
     yield from find_published_databases(view)
+    yield from check_free_addresses(view)
+
+
+def check_free_addresses(view: StoreView) -> Iterator[Finding]:
+    for network in view.all(Network):
+        if text := describe_address_shortage(network.spec.name, AddressAllocator(view, network).status()):
+            hint = describe_shortage_remedy(is_ingress=network.spec.ingress)
+            yield Finding(Kind.ADDRESS_SHORTAGE, WARNING, network.spec.name, text, hint)
 
 
 def check_manager_count(view: StoreView) -> Iterator[Finding]:

@@ -106,6 +106,7 @@ class Kind(Enum):
     REGISTRY = KindSpec(SubjectType.CLUSTER, "", "registry", category=Category.ADVICE)
     REHEARSAL = KindSpec(SubjectType.CLUSTER, "", "backups", category=Category.ADVICE)
     DATA_PATH = KindSpec(SubjectType.CLUSTER, "", "data path", category=Category.ADVICE)
+    ADDRESS_SHORTAGE = KindSpec(SubjectType.CLUSTER, "", "addresses", category=Category.ADVICE)
     HAPROXY = KindSpec(SubjectType.NODE, "", "haproxy", category=Category.ADVICE)
     SOLE_MANAGER = KindSpec(SubjectType.NODE, "", "volumes", category=Category.ADVICE)
     STRANDED_VOLUME = KindSpec(SubjectType.SERVICE, "", "volumes", category=Category.ADVICE)

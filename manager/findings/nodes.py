@@ -42,8 +42,12 @@ def node_findings(view: StoreView, node: Node, addresses: NodeAddressChecker, *,
     if taken := node.description.taken_ports:
         hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
         yield Finding(Kind.PORT_CONFLICT, WARNING, name, describe_port_conflict(view, node, taken), hint)
+    yield from address_findings(node, addresses)
+
+
+def address_findings(node: Node, addresses: NodeAddressChecker) -> Iterator[Finding]:
     for text in addresses.find_warnings(node):  # the text includes the remedy
-        yield Finding(Kind.ADDRESSES, WARNING, name, text)
+        yield Finding(Kind.ADDRESSES, WARNING, node_name(node), text)
 
 
 def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:

@@ -149,10 +149,11 @@ def _has_freed_ports(change: ObjectChange) -> bool:
 def _node_keys(change: ObjectChange) -> tuple[str, ...]:
     """Return the "nodes" key if the service joined the ingress network, because nodes get their ingress addresses on first use."""
     before, after = (
-        bool(service.endpoint.ports) or uses_ingress(service.spec) if isinstance(service, Service) else False
+        service.endpoint.virtual_ips if isinstance(service, Service) else []
         for service in (change.before, change.after)
     )
-    return ("nodes",) if after and not before else ()
+    has_joined = before != after and isinstance(change.after, Service) and uses_ingress(change.after.spec)
+    return ("nodes",) if has_joined else ()
 
 
 def _keys_if_addresses_freed(change: ObjectChange) -> tuple[str, ...]:

@@ -155,6 +155,7 @@ class StoreView(Protocol):
           slot key is f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed
           with the suffix f".{iteration}".
         * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs).
+        * Network: "ingress" ("true" for the ingress network, whatever its name).
         * Task: "secret", "config" (IDs that its own spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for
           templates), "web" ("shop.example.com/api"), "host" and "redirect" (route hostnames), "stack" (its stack label),

@@ -374,7 +374,10 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "secret": _index_on_task_definition(lambda task: referenced_secret_ids(task.spec)),
         "config": _index_on_task_definition(lambda task: referenced_config_ids(task.spec)),
     },
-    Network: {"pending_delete": _PENDING_DELETE_INDEX},
+    Network: {
+        "pending_delete": _PENDING_DELETE_INDEX,
+        "ingress": _index_on("spec.ingress")(lambda network: ("true",) if network.spec.ingress else ()),
+    },
     RegistryTag: {
         "repository": _REPOSITORY_INDEX,
         "manifest": _index_on("repository", "digest")(lambda tag: (repository_object_id(tag.repository, tag.digest),)),

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from common.errors import Conflict, Forbidden, InvalidArgument
-from common.model import Config, Network, Secret, Service
+from common.model import Config, Network, Secret, Service, Task
 from manager.state.lookup import redact_if_hidden
 from manager.state.references import ReferenceReason, describe_holder, find_references, referencing_services
+from manager.state.slots import should_task_run
 from manager.store.base import StoreView
 from manager.store.resource_keys import ResourceKind
 
@@ -18,15 +19,25 @@ def check_volume_unused(view: StoreView, name: str) -> None:
 
 
 def check_network_unused(view: StoreView, network: Network) -> None:
-    """Raise Forbidden, naming a service, task or container that uses the network."""
+    """Raise Forbidden, naming a service, task or container that uses the network.
+
+    No spec names the ingress network, so a stopped service does not need it: the allocator moves the service to its successor.
+    """
+    stopped = set()
     if network.spec.ingress:
-        users = [s.spec.name for s in view.all(Service) if any(p.publish_mode == "ingress" for p in s.endpoint.ports)]
-        if users:
-            raise Forbidden(f"ingress network cannot be removed because service {users[0]} depends on it")
+        for service in view.all(Service):
+            if _has_stopped(view, service):
+                stopped.add(service.id)
+            elif any(port.publish_mode == "ingress" for port in service.endpoint.ports):
+                raise Forbidden(f"ingress network cannot be removed because service {service.spec.name} depends on it")
     for reference in find_references(view, "network", network.id):
-        if reference.is_active:
+        if reference.is_active and reference.holder.id not in stopped:
             holder = describe_holder(view, reference)
             raise Forbidden(f"network {network.id} is in use by {holder}", ("network", network.id))
+
+
+def _has_stopped(view: StoreView, service: Service) -> bool:
+    return service.stopped and not any(map(should_task_run, view.find(Task, "service", service.id)))
 
 
 def check_secret_or_config_unused(view: StoreView, object: Secret | Config) -> None:

@@ -58,7 +58,7 @@ def test_healthy_cluster_has_no_findings_and_keeps_no_devices(cluster: ClusterLa
 
 def test_new_cluster_starts_at_a_rarely_used_subnet(cluster: ClusterLab) -> None:
     manager = cluster.managers[0]
-    assert call_host_api(manager, "/networks/ingress")["IPAM"]["Config"][0]["Subnet"] == "10.83.0.0/24"
+    assert call_host_api(manager, "/networks/ingress")["IPAM"]["Config"][0]["Subnet"] == "10.83.224.0/19"
     assert call_host_api(manager, "/swarm")["DefaultAddrPool"] == ["10.0.0.0/8"]
 
 

@@ -73,11 +73,11 @@ def spec_on_network(count: int, name: str = "web") -> ServiceSpec:
     return spec(count, name, networks=[NetworkAttachmentConfig(target="net", aliases=["alias"])])
 
 
-def test_ingress_network_gets_first_subnet(cluster: Simulation) -> None:
+def test_ingress_network_gets_the_end_of_the_pool(cluster: Simulation) -> None:
     cluster.settle()
     ingress = cluster.view.get(Network, "ingress")
     assert ingress is not None
-    assert (ingress.ipam.config[0].subnet, ingress.ipam.config[0].gateway) == ("10.0.0.0/24", "10.0.0.1")
+    assert (ingress.ipam.config[0].subnet, ingress.ipam.config[0].gateway) == ("10.255.224.0/19", "10.255.224.1")
 
 
 def test_networks_get_subnets_that_do_not_overlap_those_of_others(cluster: Simulation) -> None:

@@ -45,7 +45,7 @@ class SwarmEndpoints:
 
     async def join(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, SwarmJoinRequest)
-        await self._lifecycle.join(
+        warnings = await self._lifecycle.join(
             body.remote_addrs,
             body.join_token,
             listen=body.listen_addr,
@@ -53,7 +53,7 @@ class SwarmEndpoints:
             data_path=body.data_path_addr,
             availability=body.availability or "active",
         )
-        return http.empty_response(200)
+        return http.json_response({"Warnings": warnings}) if warnings else http.empty_response(200)
 
     async def leave(self, request: web.Request) -> web.Response:
         losses = await self._lifecycle.fetch_leave_warnings()

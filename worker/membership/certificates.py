@@ -33,8 +33,8 @@ async def renew_identity(identity: NodeIdentity, managers: Iterable[str], cluste
 
 async def join_cluster(
     remotes: Iterable[str], token: str, request: JoinRequest, key: str, addrs: NodeAddresses
-) -> tuple[NodeIdentity, str | None]:
-    """Join the cluster through one of `remotes`. Return the new identity and the unlock key, if any. Raises ShoalError."""
+) -> tuple[NodeIdentity, CertificateResponse]:
+    """Join the cluster through one of `remotes`. Return the new identity and the manager's response. Raises ShoalError."""
 
     async def join(address: str) -> tuple[str, CertificateResponse]:
         root = await requests.fetch_root_certificate(address, token)
@@ -42,7 +42,7 @@ async def join_cluster(
 
     remote, response = await call_first_available(remotes, join)
     blank = NodeIdentity(node_id=response.node_id, managers=[remote], keys=NodeSecretKeys())
-    return with_certificate(with_addresses(blank, addrs), response, key), response.unlock_key
+    return with_certificate(with_addresses(blank, addrs), response, key), response
 
 
 def with_addresses(identity: NodeIdentity, addrs: NodeAddresses) -> NodeIdentity:

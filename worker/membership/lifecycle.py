@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
+from ipaddress import ip_network
 from typing import Any
 
 import msgspec
@@ -20,6 +21,8 @@ from common.identity.csr import generate_key_and_csr
 from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest
 from common.model.feature_gates import SUPPORTED_FEATURES
+from common.net.local_addresses import routed_host_subnets
+from common.net.subnet_warnings import describe_overlap
 from common.protocol import cluster_backup
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, DataLossWarnings
 from common.settings import DaemonSettings
@@ -127,12 +130,13 @@ class SwarmLifecycle:
         advertise: str,
         data_path: str,
         availability: str,
-    ) -> None:
+    ) -> list[str]:
+        """Join a cluster, and return a warning for each of this host's routes that overlaps an overlay network."""
         if self._settings.dev:
             raise Conflict(describe_cluster_refusal("this node"))
         if remotes and not token and not self._membership.is_standalone:
             await self._reconnect(remotes, listen, advertise, data_path)
-            return
+            return []
         async with self._membership.transition_lock:
             if not self._membership.is_standalone:
                 raise Unavailable(ALREADY_IN_SWARM)
@@ -143,11 +147,12 @@ class SwarmLifecycle:
             source = "" if advertise else await self._source_address_for(remotes[0])
             addrs = await self._resolve_addresses(listen, advertise, data_path, source)
             conflict = await asyncio.to_thread(addresses.describe_port_conflict, addrs.listen)
-            joined, unlock_key = await self._request_identity(remotes, token, availability, addrs)
-            await self._membership.switch_identity(joined, keep_state=False, unlock_key=unlock_key)
+            joined, response = await self._request_identity(remotes, token, availability, addrs)
+            await self._membership.switch_identity(joined, keep_state=False, unlock_key=response.unlock_key)
         if conflict and self._membership.runs_manager:
             raise Unavailable(f"this node joined as a manager, but the manager cannot start yet: {conflict}")
         await self._wait_for_join()
+        return await asyncio.to_thread(_find_route_overlaps, response.overlay_subnets)
 
     async def _reconnect(self, remotes: Sequence[str], listen: str, advertise: str, data_path: str) -> None:
         """Give a member the address of a manager, and optionally new addresses of its own. It keeps its identity."""
@@ -200,7 +205,7 @@ class SwarmLifecycle:
 
     async def _request_identity(
         self, remotes: Sequence[str], token: str, availability: str, addrs: NodeAddresses
-    ) -> tuple[NodeIdentity, str | None]:
+    ) -> tuple[NodeIdentity, CertificateResponse]:
         key, csr = await asyncio.to_thread(generate_key_and_csr)
         request = JoinRequest(
             token=token, csr=csr, hostname=host.hostname(), availability=availability, features=(*SUPPORTED_FEATURES,)
@@ -363,3 +368,8 @@ class SwarmLifecycle:
                 f"the operation succeeded, but the manager is still starting after {MANAGER_START_TIMEOUT:.0f} "
                 "seconds: check its status with `docker info`"
             ) from None
+
+
+def _find_route_overlaps(overlay_subnets: Mapping[str, str]) -> list[str]:
+    overlays = [(name, ip_network(subnet)) for subnet, name in overlay_subnets.items()]
+    return [warning for route in routed_host_subnets() if (warning := describe_overlap(route, overlays))]

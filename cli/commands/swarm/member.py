@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -15,6 +16,7 @@ from cli.commands.swarm.encryption import encryption_option, switch_encryption
 from cli.commands.web import WEB_PATH as WEB
 from cli.commands.web import route_labels_option, route_labels_setting
 from cli.data_loss import run_with_data_loss_check, yes_option
+from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import (
     Decorator,
@@ -192,8 +194,11 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
 @click.pass_obj
 def join(session: CliSession, /, remote: str, **_: object) -> None:
     """Without --token, reconnects a member after its addresses or those of the managers have changed."""
+    request = {"RemoteAddrs": [remote], **build_request_body(click.get_current_context())}
     with changing_cluster(session):
-        session.client.post("/swarm/join", {"RemoteAddrs": [remote], **build_request_body(click.get_current_context())})
+        response = session.client.post("/swarm/join", request) or {}
+    for warning in response.get("Warnings", ()):
+        print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
     info = session.client.get("/info")["Swarm"]
     print(f"This node joined a swarm as a {'manager' if info.get('ControlAvailable') else 'worker'}.")
 

@@ -41,6 +41,7 @@ class AddressPool:
         self.subnet: Subnet = ip_network(pool.subnet)
         self.range: Subnet = ip_network(pool.ip_range) if pool.ip_range else self.subnet
         self._low, self._high = int(self.range.network_address), int(self.range.broadcast_address)
+        self._subnet_addresses = range(int(self.subnet.network_address), int(self.subnet.broadcast_address) + 1)
         self.allocated = {int(self.subnet.network_address), address_to_int(pool.gateway)}
         self.allocated.update(map(address_to_int, pool.auxiliary_addresses.values()))
         if self.subnet.version == 4:
@@ -48,15 +49,16 @@ class AddressPool:
         self._cursor = self._low
 
     def reserve(self, address: int) -> None:
-        self.allocated.add(address)
+        """Mark the address as used, unless it belongs to another subnet."""
+        if address in self._subnet_addresses:
+            self.allocated.add(address)
 
     def resume_after(self, address: int) -> None:
         if self._low <= address < self._high:
             self._cursor = address + 1
 
     def contains(self, address: int, version: int) -> bool:
-        low, high = int(self.subnet.network_address), int(self.subnet.broadcast_address)
-        return self.subnet.version == version and low <= address <= high
+        return self.subnet.version == version and address in self._subnet_addresses
 
     def allocate_exact(self, address: int) -> str | None:
         """Allocate the given address, which may be outside the pool's range. Return None if it is in use."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
-from ipaddress import ip_interface, ip_network
+from ipaddress import IPV4LENGTH, ip_interface, ip_network
 from itertools import chain, count
 from zlib import crc32
 
@@ -18,6 +18,9 @@ from manager.store.base import StoreView
 FIRST_VNI = 4096
 _VNI_HASH_RANGE = 1 << 23  # half of the VNI space, so that the search can continue past it
 _LAN_PREFIX_LENGTH = 16
+# 8,189 addresses: one per node, and five each for 1,000 services that update two replicas, with room to spare
+_INGRESS_PREFIX_LENGTH = 19
+_INGRESS_SHARE_BITS = 3  # the ingress network takes at most an eighth of a pool
 IPV6_POOL = "fd5a:6f61:6c01::/48"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
@@ -39,11 +42,20 @@ def allocate_networks(view: StoreView, networks: Sequence[Network]) -> Iterator[
     local = [*_node_local_subnets(view)]
     # A VPN may route the whole pool. Smaller subnets, such as the nodes' LANs, are then still avoided if possible.
     small = [subnet for subnet in local if subnet.prefixlen >= _LAN_PREFIX_LENGTH]
-    ipv4 = chain.from_iterable(_take_free_subnets(_default_pools(view), used, avoid) for avoid in (local, small, []))
+    default_pools = _default_pools(view)
+    # The first subnet is Swarm's ingress network. Using it last gives the other networks the same subnets as on Swarm.
+    first = [ip_network((ip_network(pool).network_address, size), strict=False) for pool, size in default_pools[:1]]
+
+    def take_subnets(*avoided: Sequence[Subnet]) -> Iterator[str]:
+        return chain.from_iterable(_take_free_subnets(default_pools, used, avoid) for avoid in avoided)
+
+    for_ingress = chain(_take_large_subnet(default_pools, used, local), take_subnets(local, small, []))
+    for_others = take_subnets([*local, *first], local, [*small, *first], small, [])
     ipv6 = _take_free_subnets([(IPV6_POOL, 64)], used)
     vnis = {other.vni for other in view.all(Network)}
-    for network in networks:
-        pools = _complete_pools(network, ipv4, ipv6)
+    # Ingress comes first, because a search that has begun does not notice the subnets that another one takes.
+    for network in sorted(networks, key=lambda network: not network.spec.ingress):
+        pools = _complete_pools(network, for_ingress if network.spec.ingress else for_others, ipv6)
         if all(pool.subnet for pool in pools):
             vni = _allocate_vni(network, vnis)
             vnis.add(vni)
@@ -140,6 +152,32 @@ def _take_free_subnets(pools: list[tuple[str, int]], used: list[Subnet], avoid: 
                 start += step
             if high >= start:
                 start += (high - start) // step * step + step
+
+
+def _take_large_subnet(pools: list[tuple[str, int]], used: list[Subnet], avoid: Sequence[Subnet]) -> Iterator[str]:
+    """Yield the largest free subnet for the ingress network and append it to `used`, unless only the usual size is left.
+
+    It comes from the end of a pool, because the subnets that users and cloud providers choose are mostly near the start.
+    """
+    for length in range(_INGRESS_PREFIX_LENGTH, IPV4LENGTH):
+        for pool, usual_length in pools:
+            network = ip_network(pool)
+            if network.prefixlen + _INGRESS_SHARE_BITS <= length < usual_length and (
+                subnet := _find_last_free_subnet(network, length, [*used, *avoid])
+            ):
+                used.append(subnet)
+                yield str(subnet)
+                return
+
+
+def _find_last_free_subnet(pool: Subnet, length: int, taken: Sequence[Subnet]) -> Subnet | None:
+    step = 1 << (pool.max_prefixlen - length)
+    start = int(pool.broadcast_address) + 1 - step
+    bounds = ((int(s.broadcast_address), int(s.network_address)) for s in taken if s.version == pool.version)
+    for high, low in sorted(bounds, reverse=True):
+        if high >= start and low < start + step:
+            start = low // step * step - step
+    return type(pool)((start, length)) if start >= int(pool.network_address) else None
 
 
 def _with_gateway(pool: IPAMPool) -> IPAMPool:

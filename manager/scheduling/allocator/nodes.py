@@ -5,13 +5,13 @@ The routing mesh uses that address to reach tasks on other nodes and to receive 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import cached_property
-from ipaddress import ip_network
 
 from msgspec.structs import replace
 
 from common.model import Network, NetworkAttachment, Node, Service
+from common.net.subnet_warnings import describe_overlap
 from manager.scheduling.allocator.addresses import AddressAllocator, Subnet
 from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.scheduling.allocator.services import find_ingress_network
@@ -56,7 +56,7 @@ class NodeAddressChecker:
         """Report host subnets that overlap an overlay network, and a lack of ingress addresses."""
         for cidr in node.description.subnets:
             if cidr not in self._overlaps:
-                self._overlaps[cidr] = _describe_overlap(cidr, self._overlays)
+                self._overlaps[cidr] = describe_overlap(cidr, self._overlays)
             if self._overlaps[cidr]:
                 yield self._overlaps[cidr]
 
@@ -67,8 +67,8 @@ class NodeAddressChecker:
             )
 
     @cached_property
-    def _overlays(self) -> list[tuple[Network, Subnet]]:
-        return [*subnets_with_networks(self._view)]
+    def _overlays(self) -> list[tuple[str, Subnet]]:
+        return [(network.spec.name, subnet) for network, subnet in subnets_with_networks(self._view)]
 
     @cached_property
     def _ingress(self) -> Network | None:
@@ -77,16 +77,6 @@ class NodeAddressChecker:
     @cached_property
     def _is_ingress_exhausted(self) -> bool:
         return self._ingress is not None and not AddressAllocator(self._view, self._ingress).allocate()
-
-
-def _describe_overlap(host_subnet: str, overlays: Iterable[tuple[Network, Subnet]]) -> str:
-    for network, subnet in overlays:
-        if subnet.overlaps(ip_network(host_subnet)):
-            return (
-                f"host subnet {host_subnet} overlaps subnet {subnet} of network {network.spec.name}, so some "
-                "addresses are unreachable from this node; recreate the network with a different subnet"
-            )
-    return ""
 
 
 def _active_ingress_network(view: StoreView) -> Network | None:

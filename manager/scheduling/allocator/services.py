@@ -89,7 +89,7 @@ class AddressAllocatorCache:
 
 
 def find_ingress_network(view: StoreView) -> Network | None:
-    return next((network for network in view.find(Network, "name", "ingress") if network.spec.ingress), None)
+    return next(iter(view.find(Network, "ingress", "true")), None)
 
 
 def service_overlay_networks(view: StoreView, service: Service) -> list[Network]:

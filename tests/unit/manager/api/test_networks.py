@@ -221,21 +221,21 @@ async def test_subnet_allocation_avoids_host_networks(manager: Api) -> None:
         cidr: str = (await manager.get(f"/networks/{name}"))["IPAM"]["Config"][0]["Subnet"]
         return cidr
 
-    assert await subnet("ingress") == "10.0.0.0/24"
-    await set_host_addresses(["10.0.0.0/23", "192.0.2.0/24"], "10.0.0.5")
+    assert await subnet("ingress") == "10.255.224.0/19"
+    await set_host_addresses(["10.0.0.0/23", "10.255.255.0/24", "192.0.2.0/24"], "10.0.0.5")
     await manager.post("/swarm/init", {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "10.0.0.5:2377"})
     await manager.settle()
-    assert await subnet("ingress") == "10.0.2.0/24", "the unused ingress network must move to a free subnet"
-    await set_host_addresses(["10.0.2.128/25"], "10.0.2.129")
+    assert await subnet("ingress") == "10.255.192.0/19", "the unused ingress network must move to a free subnet"
+    await set_host_addresses(["10.255.192.128/25"], "10.255.192.129")
     message = (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
-    assert "host subnet 10.0.2.128/25 overlaps subnet 10.0.2.0/24 of network ingress" in message
-    await set_host_addresses(["10.0.0.0/8"], "10.0.3.5")
+    assert "host subnet 10.255.192.128/25 overlaps subnet 10.255.192.0/19 of network ingress" in message
+    await set_host_addresses(["10.0.0.0/8"], "10.0.2.5")
     await manager.post("/networks/create", {"Name": "one", "Driver": "overlay"})
     assert await subnet("one") == "10.0.1.0/24", (
         "if the host subnet covers the whole pool, node addresses must still be avoided"
     )
     await manager.post("/networks/create", {"Name": "two", "Driver": "overlay"})
-    assert await subnet("two") == "10.0.4.0/24"
+    assert await subnet("two") == "10.0.3.0/24"
 
 
 async def test_subnet_allocation_avoids_the_lan_if_a_vpn_routes_the_whole_pool(manager: Api) -> None:
