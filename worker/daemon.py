@@ -23,6 +23,7 @@ from common.web.failing_requests import ERROR_LOG_NAME
 from worker.agent.backend_filter import UnreachableBackendFilter
 from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
+from worker.agent.docker_volumes import DockerVolumeReporter
 from worker.agent.hooks import LifecycleHooks
 from worker.agent.host import EngineTaskHost
 from worker.agent.host_paths import HostPathReporter
@@ -273,6 +274,7 @@ class WorkerDaemon:
         min_free = parse_disk_amount("min-free-disk", settings.min_free_disk)
         spare_bytes = partial(measure_spare_bytes, settings.root, min_free)
         self._host_paths = HostPathReporter()
+        self._docker_volumes = DockerVolumeReporter()
         self._standby_images = StandbyImages(self._images, self._distribution, self._containers.list, spare_bytes)
         self._disk_monitor = DiskPressureMonitor(
             settings.root,
@@ -314,6 +316,7 @@ class WorkerDaemon:
                 self._host_paths,
             ],
             reporters=[
+                self._docker_volumes,
                 self._networks.firewall_watcher,
                 self._volume_remover,
                 self._backups,
@@ -385,6 +388,10 @@ class WorkerDaemon:
             group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
             group.create_task(run_with_restarts("host paths", self._host_paths.run), name="host paths")
+            if not settings.instance_suffix:  # a daemon with another root ignores the host's Docker
+                group.create_task(
+                    run_with_restarts("Docker's volumes", self._docker_volumes.run), name="Docker's volumes"
+                )
             group.create_task(run_with_restarts("collect images", self._image_collector.run), name="collect images")
             group.create_task(run_with_restarts("firewall", self._networks.firewall_watcher.run), name="firewall")
             group.create_task(self._networks.repair_drift(), name="network repair")

@@ -99,6 +99,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `standby_errors`: why it lacks such images, by service ID.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
+    - `docker_volumes`: the named volumes in that directory. They only cause warnings, so an older manager may drop them.
     - `proxy_error`: why its proxy cannot serve routes, if it cannot. `proxy_listen`: where that proxy listens.
     - `health_port_error`: why its proxy cannot listen on the health port, if it cannot.
     - `is_server`: no browser runs on it, so it serves no automatic `localhost` routes.
@@ -143,6 +144,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     standby_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     exposes_all_containers: bool = field(name="Open", default=False)
     has_docker: bool = False
+    docker_volumes: list[str] = []
     proxy_error: str = field(name="Web", default="")
     raw_config_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = field(
         name="RawRefusals", default_factory=dict

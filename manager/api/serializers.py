@@ -196,6 +196,7 @@ def _description_json(raw: Json) -> Json:
     raw.pop("AnonymousVolumes", None)
     raw.pop("CurrentAnonymousVolumes", None)
     raw.pop("StandbyPulls", None)
+    raw.pop("DockerVolumes", None)
     raw.pop("StandbyErrors", None)
     for name in ("KnownKeys", "Volumes", "VolumeStacks", "VolumeMarks", "VolumeCopies", "Room", "FromBackup"):
         raw.pop(name, None)

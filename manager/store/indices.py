@@ -297,6 +297,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         ),
         "taken": _index_on("description.taken_ports")(lambda node: node.description.taken_ports),
         "volume": _index_on("description.volumes")(lambda node: node.description.volumes or ()),
+        "docker_volume": _index_on("description.docker_volumes")(lambda node: node.description.docker_volumes),
         "anonymous_volume": _index_on("description.anonymous_volumes")(
             lambda node: dict.fromkeys(volume.service_name for volume in node.description.anonymous_volumes or ())
         ),

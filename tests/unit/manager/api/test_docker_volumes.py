@@ -1,0 +1,55 @@
+"""A deploy warns if it would create a volume that a node's Docker has."""
+
+from pathlib import Path
+
+from common.model import Node, NodeDescription
+from manager.store.base import PutObject
+from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.deploys import deploy
+from worker.agent.docker_volumes import list_docker_volumes
+
+WARNING = "volume shop_data starts empty, although Docker has a volume of that name on"
+SERVICES = {"db": {"volumes": ["data:/data"]}}
+
+
+async def add_node(manager: Api, volumes: list[str]) -> None:
+    description = NodeDescription(hostname="old", docker_volumes=["shop_data"], volumes=volumes)
+    await manager.store.commit([PutObject(Node(id="old", description=description))])
+
+
+def test_only_named_volumes_are_reported(tmp_path: Path) -> None:
+    root = tmp_path / "var/lib/docker"
+    for directory in ("containers", "volumes/shop_data", f"volumes/{'a' * 64}"):
+        (root / directory).mkdir(parents=True)
+    (root / "volumes/metadata.db").touch()
+
+    assert list_docker_volumes(tmp_path) == ["shop_data"]
+
+
+async def test_deploy_warns_only_about_its_own_volumes(manager: Api) -> None:
+    await add_node(manager, [])
+
+    assert WARNING in str(await deploy(manager, SERVICES, volumes={"data": {}}))
+    assert "Docker" not in str(await deploy(manager, SERVICES, "blog", volumes={"data": {}}))
+
+
+async def test_dockers_client_gets_the_warning(manager: Api) -> None:
+    await add_node(manager, [])
+    container = {"Image": "busybox", "Mounts": [{"Type": "volume", "Source": "shop_data", "Target": "/data"}]}
+
+    created = await manager.post("/services/create", {"Name": "shop_db", "TaskTemplate": {"ContainerSpec": container}})
+
+    assert WARNING in str(created["Warnings"])
+
+
+async def test_copied_volume_causes_no_warning(manager: Api) -> None:
+    await add_node(manager, ["shop_data"])
+
+    assert WARNING not in str(await deploy(manager, SERVICES, volumes={"data": {}}))
+
+
+async def test_volume_on_a_device_causes_no_warning(manager: Api) -> None:
+    await add_node(manager, [])
+    options = {"type": "none", "o": "bind", "device": "/srv/data"}
+
+    assert WARNING not in str(await deploy(manager, SERVICES, volumes={"data": {"driver_opts": options}}))
