@@ -15,7 +15,7 @@ from worker.agent.metrics import SessionMetrics
 from worker.agent.service_networks import ServiceNetworkProgrammer
 
 
-def _ignore(*_: object) -> None:
+def _ignore(*_: object, **__: object) -> None:
     pass
 
 
@@ -59,7 +59,13 @@ class BareSession(ManagerSession):
             peer_server=_stub(address="", wait_for_address=_skip, apply_update=_ignore),
             checkup=_no_findings,
             usage=_stub(run=_skip, send_reports=_skip, measure_load=_report_no_load),
-            lease=_stub(run=_skip, set_desired=_ignore, record_leader_ack=_ignore, heartbeat_timestamp=lambda: 0.0),
+            lease=_stub(
+                run=_skip,
+                recover=_ignore,
+                set_desired=_ignore,
+                record_leader_ack=_ignore,
+                heartbeat_timestamp=lambda: 0.0,
+            ),
             volumes=_stub(
                 hand_over_moving_volumes=_skip,
                 stream_volume_states=_skip,

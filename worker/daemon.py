@@ -500,7 +500,7 @@ class WorkerDaemon:
             *unsupported.routes(),
             *registries.routes(distribution, manager, image_access),
             *registry_admin.routes(self._registry.metadata),
-            *archive.routes(events, runtime, self._images, self._volumes, containers, self._synced_mounts),
+            *archive.routes(events, self._images, self._volumes, containers, self._synced_mounts),
             *build.routes(events, self._images, containers, builder, image_access),
             *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session)),
             *execs.routes(settings, containers, self._execs),

@@ -9,6 +9,7 @@ import pytest
 
 from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
 from tests.harness.wait import eventually
+from worker.runtime.cgroups import Cgroup
 from worker.runtime.execs import ExecProcess
 
 SCRIPTS = [
@@ -65,11 +66,12 @@ async def test_kill_in_a_paused_container_finishes_after_the_pause(harness: Runt
     init = await harness.run("c", "sleep", "1000")
     process = await start_script(harness, init, "sleep 999 || echo continued")
     assert not process.is_frozen()
-    await harness.runtime.pause("c")
+    group = Cgroup(f"{harness.settings.cgroup_root}/c")
+    group.freeze()
     assert process.is_frozen()
 
     process.kill()
-    await harness.runtime.resume("c")
+    group.thaw()
     await assert_terminated(process, signal.SIGKILL)
     assert list_commands(init) == [b"sleep 1000"]
 

@@ -16,7 +16,7 @@ from common.errors import Unavailable
 from examples.lab.cgroups import LabCgroup
 from tests.harness.wait import eventually, until
 from worker.engine.lifecycle import freezer
-from worker.engine.lifecycle.freezer import freeze_containers, suspend_container, thaw_container
+from worker.engine.lifecycle.freezer import Suspension, freeze_containers, release_hold, suspend_container
 from worker.runtime.cgroups import Cgroup
 
 # An execve waits for the other threads to exit. On cgroup v1, a few percent of all freezes catch them first.
@@ -54,7 +54,7 @@ def group(script: str) -> Iterator[LabCgroup]:
 def container(group: LabCgroup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     monkeypatch.setattr(freezer, "MAX_FREEZE_SECONDS", 120)
     monkeypatch.setattr(freezer, "_cgroup_of", lambda _: group.cgroup)
-    return SimpleNamespace(id="c", name="c", bundle=tmp_path, frozen_until=0.0, suspended=False)
+    return SimpleNamespace(id="c", name="c", bundle=tmp_path, frozen_until=0.0, suspended=False, paused=False)
 
 
 async def freeze_briefly(container: SimpleNamespace) -> None:
@@ -87,7 +87,7 @@ async def test_stop_during_a_slow_freeze_leaves_the_container_thawed(
         snapshot = asyncio.create_task(freeze_briefly(container))
         await eventually(group.cgroup.is_freeze_requested, "the freeze has started")
 
-    thaw_container(container)  # as before a stop signal
+    release_hold(container)  # as before a stop signal
 
     with pytest.raises(Unavailable, match="stopped while being paused"):
         await snapshot
@@ -111,7 +111,7 @@ async def test_deadlock_does_not_thaw_a_suspended_container(
     container: SimpleNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("worker.runtime.cgroups._has_pending_sigkill", lambda _: True)
-    suspend_container(container)
+    suspend_container(container, Suspension())
 
     assert await count_thaws_in_slow_freeze(container) == 0
 
@@ -125,7 +125,7 @@ async def test_watchdog_thaws_a_container_unless_it_is_suspended(
     monkeypatch.setattr(freezer, "MAX_FREEZE_SECONDS", 0.01)
     group.freeze()
     if is_suspended:
-        suspend_container(container)
+        suspend_container(container, Suspension())
 
     async with freezer._thaw_watchdog([container]):
         await eventually(finished.exists, "the watchdog has finished")

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import signal
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 
@@ -10,9 +11,16 @@ import pytest
 from common.errors import Conflict, ShoalError
 from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
 from tests.harness.wait import eventually
-from worker.api import archive
 from worker.engine.lifecycle import stopping
-from worker.engine.lifecycle.freezer import exec_between_freezes, freeze_containers, suspend_container
+from worker.engine.lifecycle.freezer import (
+    Suspension,
+    exec_between_freezes,
+    freeze_containers,
+    freeze_for_commit,
+    pause_container,
+    suspend_container,
+    unpause_container,
+)
 from worker.runtime.base import ExecSpec
 from worker.runtime.cgroups import Cgroup
 
@@ -28,7 +36,9 @@ async def container(harness: RuntimeHarness, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("worker.engine.lifecycle.freezer.MAX_FREEZE_SECONDS", 300)
     await harness.run("c", "sleep", "1000")
     state = {"running": True, "restarting": False, "paused": False, "suspended": False, "frozen_until": 0.0}
-    return SimpleNamespace(id="c", name="c", bundle=harness.bundle("c"), lock=asyncio.Lock(), **state)
+    container = SimpleNamespace(id="c", name="c", bundle=harness.bundle("c"), lock=asyncio.Lock(), **state)
+    container.set_state = lambda status: setattr(container, "paused", status == "paused")
+    return container
 
 
 def container_cgroup(harness: RuntimeHarness) -> Cgroup:
@@ -65,7 +75,7 @@ async def test_exec_starts_after_a_brief_freeze(harness: RuntimeHarness, contain
 
 async def test_exec_fails_in_a_suspended_container(harness: RuntimeHarness, container: SimpleNamespace) -> None:
     async with freeze_containers([container]):
-        suspend_container(container)
+        suspend_container(container, Suspension())
 
     with pytest.raises(ShoalError, match="paused"):
         await exec_between_freezes(harness.runtime, container, echo_spec(container))
@@ -74,21 +84,37 @@ async def test_exec_fails_in_a_suspended_container(harness: RuntimeHarness, cont
 async def test_exec_fails_in_a_container_that_a_user_paused(
     harness: RuntimeHarness, container: SimpleNamespace
 ) -> None:
-    await harness.runtime.pause("c")
-    await eventually(container_cgroup(harness).is_fully_frozen, "the freeze has completed")  # crun does not wait for it
-
+    await pause_container(container)
+    assert container_cgroup(harness).is_fully_frozen()
     with pytest.raises(ShoalError, match="paused"):
         await exec_between_freezes(harness.runtime, container, echo_spec(container))
+
+    unpause_container(container)
+    process = await exec_between_freezes(harness.runtime, container, echo_spec(container))
+    assert (await read_all(process.streams))[1] == b"hi\n"
+    process.streams.close()
+    assert await process.wait() == 0
+
+
+async def test_exit_fails_a_pause_but_not_a_commit(harness: RuntimeHarness, container: SimpleNamespace) -> None:
+    async with freeze_for_commit(container):
+        await harness.runtime.kill("c", signal.SIGKILL)
+        await harness.runtime.wait("c")
+
+    async with freeze_for_commit(container):
+        pass
+    with pytest.raises(Conflict, match="not running"):
+        await pause_container(container)
 
 
 async def test_commit_and_pause_leave_a_suspended_container_frozen(
     harness: RuntimeHarness, container: SimpleNamespace
 ) -> None:
-    async with archive._frozen(harness.runtime, container, enabled=True):
-        suspend_container(container)
+    async with freeze_for_commit(container):
+        suspend_container(container, Suspension())
     assert container_cgroup(harness).is_freeze_requested()
 
-    async with archive._frozen(harness.runtime, container, enabled=True):
+    async with freeze_for_commit(container):
         pass
     assert container_cgroup(harness).is_freeze_requested()
 

@@ -105,27 +105,13 @@ async def test_signals(harness: RuntimeHarness) -> None:
     assert (await harness.runtime.wait("c")).code == 7
     with pytest.raises(Conflict, match="not running"):
         await harness.runtime.kill("c", signal.SIGKILL)
-    with pytest.raises(Conflict, match="not running"):
-        await harness.runtime.pause("c")
 
 
 async def test_a_paused_container_can_be_killed(harness: RuntimeHarness) -> None:
     await harness.run("c", "sleep", "1000")
-    await harness.runtime.pause("c")
-    assert Cgroup(f"{harness.settings.cgroup_root}/c").is_freeze_requested()
+    Cgroup(f"{harness.settings.cgroup_root}/c").freeze()
     await harness.runtime.kill("c", signal.SIGKILL)
     assert (await harness.runtime.wait("c")).code == 137
-
-
-async def test_pause_and_resume(harness: RuntimeHarness) -> None:
-    await harness.run("c", "sh", "-c", "read x; echo done", stdin=True)
-    await harness.runtime.pause("c")
-    await harness.runtime.resume("c")
-    assert not Cgroup(f"{harness.settings.cgroup_root}/c").is_freeze_requested()
-    streams = await harness.runtime.attach("c")
-    await streams.write(b"\n")
-    assert (await read_all(streams))[1] == b"done\n"
-    streams.close()
 
 
 async def test_oom_kill_is_reported(harness: RuntimeHarness) -> None:

@@ -113,7 +113,7 @@ def test_watchdog_signals_then_kills_a_frozen_container(tmp_path: Path, containe
     assert (tmp_path / "log").read_text() == ""
 
 
-def test_watchdog_kills_a_suspended_container_without_resuming_it(tmp_path: Path, container: FakeContainer) -> None:
+def test_watchdog_kills_a_container_suspended_without_epochs(tmp_path: Path, container: FakeContainer) -> None:
     (tmp_path / SUSPENDED_MARKER).touch()
     container.group.freeze()
     start_watchdog(tmp_path, seconds_since_boot(), container.make_deadline(0.1, 3.0))

@@ -115,7 +115,12 @@ async def test_container_is_thawed_when_freeze_times_out(
     container = cast(
         Container,
         SimpleNamespace(
-            id=id, name="still", suspended=False, frozen_until=0.0, bundle=shoald.state / "containers" / id
+            id=id,
+            name="still",
+            suspended=False,
+            paused=False,
+            frozen_until=0.0,
+            bundle=shoald.state / "containers" / id,
         ),
     )
 

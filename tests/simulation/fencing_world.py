@@ -1,13 +1,17 @@
 """Simulates fencing in virtual time with a volume's primary, two replica nodes and three managers, under arbitrary faults.
 
-The decisions come from production code: the managers' liveness and heartbeat tracking, the primary's deadlines and watchdog, and
-the leases that replicas grant. Raft is reduced to its weakest guarantees: a deposed leader keeps acting as leader until it learns
+The decisions come from production code: the managers' liveness and heartbeat tracking, the primary's deadlines and watchdog, the
+verdict on a suspended writer, and the leases that replicas grant.
+
+Raft is reduced to its weakest guarantees: a deposed leader keeps acting as leader until it learns
 of the new term, however long that takes.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Any, cast
@@ -30,10 +34,13 @@ from worker.storage.fencing.deadlines import (
 )
 from worker.storage.fencing.guard import FencingWatchdog
 from worker.storage.fencing.peer_lease_server import NoFailoverPromiseRequest, VolumePeerLeaseServer
+from worker.storage.fencing.suspension import SuspensionVerdict, VolumeEpochs, judge_suspension, record_epochs
 
 STEP_SECONDS = 0.2  # seconds
 MANAGERS, NODES = ("m1", "m2", "m3"), ("a", "b", "c")
 HEARTBEAT_INTERVAL = 1.0
+SUSPEND_AFTER = 4.0  # seconds without a renewal
+STOP_GRACE_PERIOD = 10.0  # seconds
 CONNECTION_TIMEOUT = 20.0  # seconds until a message on a cut link is dropped
 
 
@@ -148,6 +155,17 @@ class Session:
         self.sent_placement: VolumePlacement | None = None
 
 
+@dataclass
+class Writer:
+    """Models a task that mounts the volume. Its memory matches the data of `epoch`."""
+
+    epoch: int
+    is_frozen: bool = False
+    suspended_epochs: VolumeEpochs | None = None  # the marker, which survives a daemon restart
+    lease_expires_at: float = 0.0  # also in the marker
+    exits_at: float = float("inf")  # the end of its grace period
+
+
 class Worker(Host):
     """Models a worker. `is_writing` is true while its task that mounts the volume runs.
 
@@ -157,7 +175,8 @@ class Worker(Host):
     def __init__(self, world: FencingWorld, name: str) -> None:
         super().__init__(world, name)
         self.hung_until = 0.0  # the daemon is hung or dead until this time
-        self.is_writing = False
+        self.writer: Writer | None = None
+        self._watchdog_wake_time = 0.0
         self.lease_clock, self.placement = VolumeLeaseClock(), world.states[0].placement
         self.watchdog = FencingWatchdog(lambda term: None, self._kill_task)
         self.start()
@@ -165,6 +184,8 @@ class Worker(Host):
     def start(self) -> None:
         """Start a new daemon, which keeps only the state on disk and the watchdog's timestamps."""
         self.session: Session | None = None
+        self._confirmed = False
+        self._fresh_after = self.clock()
         self._last_heartbeat_at = 0.0
         self._lease_requested_at = 0.0
         self._last_contact_at = self.world.now
@@ -181,21 +202,45 @@ class Worker(Host):
     def is_responsive(self) -> bool:
         return self.is_running and self.world.now >= self.hung_until
 
+    @property
+    def is_writing(self) -> bool:
+        return self.writer is not None and not self.writer.is_frozen
+
     def _kill_task(self, deadline: FencingDeadline) -> bool:
-        was_writing, self.is_writing = self.is_writing, False
-        return was_writing
+        writer = self.writer
+        assert not (writer and writer.is_frozen), "the watchdog has killed a frozen writer"
+        self.writer = None
+        return writer is not None
 
     @property
     def _volumes(self) -> dict[str, VolumePlacement]:
         return select_leased_volumes({"data": self.placement}, self.name)
 
+    @property
+    def _deadline(self) -> FencingDeadline:
+        duration = volume_lease_duration([self.placement])
+        return FencingDeadline(fencing_stop_signal_delay(duration, STOP_GRACE_PERIOD), duration, 15, "", "data", "")
+
+    @property
+    def _lease_start(self) -> float:
+        return self.lease_clock.lease_start([self.placement])
+
+    @property
+    def _has_valid_lease(self) -> bool:
+        return self.clock() < self._lease_start + self._deadline.stop_after
+
     def step(self) -> None:
-        if self._volumes:
-            duration = volume_lease_duration([self.placement])
-            deadline = FencingDeadline(fencing_stop_signal_delay(duration, 10), duration, 15, "", "data", "")
-            self.watchdog.enforce_deadlines([(self.lease_clock.lease_start([self.placement]), deadline)], self.clock())
+        if self.writer and self.world.now >= self.writer.exits_at:
+            self.writer = None
+        if self._volumes and self.clock() >= self._watchdog_wake_time:
+            self._watchdog_wake_time = self.watchdog.enforce_deadlines(
+                [(self._lease_start, self._deadline)], self.clock(), self.find_suspended_cgroups()
+            )
         if self.is_responsive:
             self._step_daemon()
+
+    def find_suspended_cgroups(self) -> list[str]:
+        return ["data"] if self.writer and self.writer.suspended_epochs and self.writer.is_frozen else []
 
     def _step_daemon(self) -> None:
         world, session = self.world, self.session
@@ -211,17 +256,68 @@ class Worker(Host):
             and self.clock() - self.lease_clock.last_acked_heartbeat > volume_lease_duration([self.placement]) / 4
         ):
             self._request_leases()
-        if self.placement.primary != self.name:
-            self.is_writing = False
-        elif (
-            self._volumes
-            and self.lease_clock.lease_start([self.placement])
-            + fencing_stop_signal_delay(volume_lease_duration([self.placement]), 10)
-            > self.clock()
-        ):
-            self.is_writing = (
-                self.is_writing or self.placement.epoch == 1 or self.promises.seconds_until_promotable("data") <= 0
-            )
+        self._step_writer()
+
+    def _step_writer(self) -> None:
+        writer = self.writer
+        if writer and writer.suspended_epochs:
+            self._review_suspension(writer, writer.suspended_epochs)
+        elif self.placement.primary != self.name:
+            self.stop_writer()
+        elif not self._has_valid_lease:
+            return
+        elif writer is None:
+            if self.placement.epoch == 1 or self.promises.seconds_until_promotable("data") <= 0:
+                self.writer = Writer(self.placement.epoch)
+                self._watchdog_wake_time = 0.0
+        elif self._is_isolated() and writer.exits_at == float("inf"):
+            writer.suspended_epochs = record_epochs([self.placement])
+            writer.lease_expires_at = self._lease_start + self._deadline.kill_after
+            writer.is_frozen = self.world.rng.random() < 0.9  # a freeze may never complete
+            self._fresh_after = self.clock()
+
+    def _is_isolated(self) -> bool:
+        if self.clock() - self._lease_start < SUSPEND_AFTER:
+            return False
+        others = (host for host in self.world.hosts if host is not self)
+        return not any(self.world.is_linked(self, host) and self.world.is_linked(host, self) for host in others)
+
+    def _review_suspension(self, writer: Writer, epochs: VolumeEpochs) -> None:
+        verdict = judge_suspension(
+            epochs,
+            {"data": self.placement},
+            self.lease_clock,
+            node_id=self.name,
+            confirmed=self._confirmed,
+            fresh_after=self._fresh_after,
+        )
+        if verdict is SuspensionVerdict.KILL:
+            assert self.world.states[-1].placement.epoch > writer.epoch, "a writer was killed without a failover"
+            self.world.outcomes["killed after a failover"] += 1
+            self.writer = None
+        elif verdict is SuspensionVerdict.RESUME and self._has_valid_lease:
+            self.world.outcomes["outlived its lease"] += self.clock() > writer.lease_expires_at
+            self.thaw(writer)
+
+    def thaw(self, writer: Writer) -> None:
+        writer.suspended_epochs = None
+        writer.is_frozen = False
+        self.world.record_write(self.name, writer)  # queued requests are handled before the watchdog can react
+
+    def stop_writer(self) -> None:
+        """Stop the task on request, or for a shutdown."""
+        writer = self.writer
+        if writer is None:
+            return
+        if self.placement.primary != self.name or (writer.suspended_epochs and self.is_past_deadline(writer)):
+            self.writer = None
+            return
+        if writer.suspended_epochs:
+            self.thaw(writer)
+        writer.exits_at = min(writer.exits_at, self.world.now + STOP_GRACE_PERIOD)
+
+    def is_past_deadline(self, writer: Writer) -> bool:
+        return self.clock() >= writer.lease_expires_at
 
     def _dial(self) -> None:
         manager = self.world.rng.choice(self.world.managers)
@@ -254,6 +350,7 @@ class Worker(Host):
     def _on_placement(self, session: Session, placement: VolumePlacement) -> None:
         if self.session is session:
             self.placement = placement
+            self._confirmed = True
 
     def _on_heartbeat_ack(self, session: Session, acked_at: float) -> None:
         if self.session is session:
@@ -314,6 +411,8 @@ class FencingWorld:
         self.workers = [Worker(self, name) for name in NODES]
         self.write_counts = dict.fromkeys(NODES, 0)
         self.failovers = 0
+        self.outcomes = Counter[str]()  # of suspensions
+        self._written_epoch = 0
 
     @property
     def hosts(self) -> Iterator[Host]:
@@ -390,5 +489,11 @@ class FencingWorld:
     def validate(self) -> None:
         writers = [worker.name for worker in self.workers if worker.is_writing and worker.is_running]
         assert len(writers) < 2, f"{' and '.join(writers)} write concurrently at {self.now:.1f} s"
-        for name in writers:
-            self.write_counts[name] += 1
+        for worker in self.workers:
+            if worker.writer and worker.name in writers:
+                self.record_write(worker.name, worker.writer)
+
+    def record_write(self, name: str, writer: Writer) -> None:
+        assert writer.epoch >= self._written_epoch, f"{name} writes after its successor at {self.now:.1f} s"
+        self._written_epoch = writer.epoch
+        self.write_counts[name] += 1

@@ -5,8 +5,12 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
-from tests.simulation.fencing_world import MANAGERS, NODES, FencingWorld
+from tests.simulation import fencing_world
+from tests.simulation.fencing_world import MANAGERS, NODES, FencingWorld, Worker
+from worker.storage.fencing import guard, suspension
+from worker.storage.fencing.suspension import SuspensionVerdict
 
 
 class FaultInjector:
@@ -28,6 +32,11 @@ class FaultInjector:
                 self.hang,
                 self.kill,
                 self.elect,
+                self.isolate_primary,
+                self.cut_all,
+                self.heal,
+                self.stop_writers,
+                self.thaw_externally,
             )
         )()
 
@@ -48,6 +57,41 @@ class FaultInjector:
     def cut_random_links(self) -> None:
         names = (*MANAGERS, *NODES)
         self.world.cut |= {(x, y) for x in names for y in names if x != y and self.rng.random() < 0.3}
+
+    def isolate_primary(self) -> None:
+        primary = self.world.states[-1].placement.primary
+        others = {*MANAGERS, *NODES} - {primary}
+        self.world.cut = {link for other in others for link in ((primary, other), (other, primary))}
+
+    def cut_all(self) -> None:
+        names = (*MANAGERS, *NODES)
+        self.world.cut = {(x, y) for x in names for y in names if x != y}
+        self.world.term += 1  # the leader cannot stay in office
+
+    def stop_writers(self) -> None:
+        for worker in self.world.workers:
+            if worker.is_responsive:
+                worker.stop_writer()
+
+    def thaw_externally(self) -> None:
+        """Thaw the writers without the daemon's knowledge. The watchdog has one step to notice."""
+        for worker in self.world.workers:
+            if worker.writer:
+                worker.writer.is_frozen = False
+
+    def restart_daemons(self) -> None:
+        for worker in self.world.workers:
+            worker.start()
+
+    def move_back(self) -> None:
+        """Make the first primary the primary again, before it has learned that it was replaced."""
+        state = self.world.states[-1]
+        placement = replace(self.world.states[0].placement, epoch=state.placement.epoch + 1)
+        self.world.states.append(fencing_world.CommittedState(state.revision + 1, state.nodes, placement))
+        successor = self.world.workers[NODES.index(state.placement.primary)]
+        successor.placement = placement
+        successor.stop_writer()
+        self.heal()
 
     def heal(self) -> None:
         self.world.cut.clear()
@@ -101,3 +145,67 @@ def test_volume_never_has_two_writers(seed: int, tmp_path: Path, monkeypatch: py
     before = sum(world.write_counts.values())
     simulate(world, 5, faults=False)
     assert sum(world.write_counts.values()) > before, "writes must resume once all faults are healed"
+
+
+def run_outage(directory: Path, *faults: str) -> FencingWorld:
+    """Let each fault last for longer than the failover timeout, then heal the network."""
+    world = FencingWorld(1, directory)
+    world.max_delay = 0.0
+    simulate(world, 10, faults=False)
+    for fault in (*faults, "heal"):
+        getattr(FaultInjector(world), fault)()
+        simulate(world, 80, faults=False)
+    assert any(worker.is_writing for worker in world.workers), "writes must resume"
+    return world
+
+
+def test_frozen_writer_survives_an_outage_without_a_failover(tmp_path: Path) -> None:
+    world = run_outage(tmp_path, "cut_all", "restart_daemons")
+    assert not world.failovers
+    assert world.outcomes == {"outlived its lease": 1}
+
+
+def test_frozen_writer_is_killed_after_a_failover(tmp_path: Path) -> None:
+    world = run_outage(tmp_path, "isolate_primary", "restart_daemons")
+    assert world.outcomes == {"killed after a failover": 1}
+
+
+def _accept_departed_volume(epochs, placements, *args, **options):
+    verdict = suspension.judge_suspension(epochs, placements, *args, **options)
+    return SuspensionVerdict.RESUME if verdict is SuspensionVerdict.KILL else verdict
+
+
+def _ignore_epochs(_, placements, *args, **options):
+    return suspension.judge_suspension(suspension.record_epochs(placements.values()), placements, *args, **options)
+
+
+def _start_and_thaw(worker, start=Worker.start):
+    start(worker)
+    if worker.writer:
+        worker.thaw(worker.writer)
+
+
+def _trust_marker(worker):
+    return ["data"] if worker.writer and worker.writer.suspended_epochs else []
+
+
+# the replaced attribute, and the fault that exposes it on an isolated primary
+INJECTED_BUGS = {
+    "a departed volume needs no lease": ((fencing_world, "judge_suspension", _accept_departed_volume), "heal"),
+    "epochs are ignored": ((fencing_world, "judge_suspension", _ignore_epochs), "move_back"),
+    "a restart thaws": ((Worker, "start", _start_and_thaw), "restart_daemons"),
+    "a late stop is graceful": ((Worker, "is_past_deadline", lambda *_: False), "stop_writers"),
+    "the watchdog trusts the marker": ((Worker, "find_suspended_cgroups", _trust_marker), "thaw_externally"),
+    "the watchdog stops checking": ((guard, "FROZEN_RECHECK_INTERVAL", float("inf")), "thaw_externally"),
+    "the watchdog spares nothing": ((Worker, "find_suspended_cgroups", lambda _: []), "heal"),
+}
+
+
+@pytest.mark.parametrize("bug", INJECTED_BUGS)
+def test_simulation_detects_injected_bug(bug: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    override, fault = INJECTED_BUGS[bug]
+    run_outage(tmp_path / "correct", "isolate_primary", fault)
+
+    monkeypatch.setattr(*override)
+    with pytest.raises(AssertionError, match=r"write concurrently|after its successor|killed a frozen writer"):
+        run_outage(tmp_path / "broken", "isolate_primary", fault)

@@ -117,7 +117,7 @@ class AssignmentProcessor:
                 await self._persist()
             notify_consumers(self._consumers, current, confirmed=confirmed)
             # The lease is not a consumer, because it must never be renewed for placements that it failed to apply.
-            self._lease.set_desired(current.homes.values())
+            self._lease.set_desired(current.homes.values(), confirmed=confirmed)
             self._processed_position = position
             self._progress.set()
             self._agent.assign(self._volumes.set_desired(current), confirmed=confirmed)

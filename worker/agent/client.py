@@ -88,7 +88,7 @@ class ManagerSession:
 
     async def run(self) -> None:
         self._assignment_set.load()
-        self.lease.set_desired(self._assignment_set.current.homes.values())
+        self.lease.recover(self._assignment_set.current.homes.values())
         containers = await self.host.list_containers()
         async with asyncio.TaskGroup() as group:
             self._agent = agent = TaskAgent(

@@ -20,6 +20,7 @@ from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.commands import run_container_command
 from worker.engine.lifecycle.execs import ExecManager
+from worker.engine.lifecycle.freezer import is_suspended_past_deadline
 from worker.engine.lifecycle.stopping import DEFAULT_STOP_TIMEOUT
 from worker.host.events import EventBus
 
@@ -108,6 +109,8 @@ class LifecycleHooks:
         """Run the pre_stop hooks until `deadline`. Return the error that prevents the stop, or ""."""
         commands = container.host_config.annotations.get(PRE_STOP_ANNOTATION)
         if not commands or not container.running or self.get_failure(container):
+            return ""
+        if is_suspended_past_deadline(container):  # nothing may run in it, and the stop kills it
             return ""
         try:
             async with asyncio.timeout_at(deadline):

@@ -183,6 +183,7 @@ class EngineTaskHost:
             container = self.containers.get(self._container_id(task_id))
             async with container.lock:
                 pass  # let a start in progress finish, so that it can be stopped
+            await self.lease.wait_for_resumption(container)
             await self._retention.record_use(container)
             await self.hooks.run_pre_stop(container)
             await self.containers.stop_permanently(container.id)

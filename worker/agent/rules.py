@@ -319,10 +319,10 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
     if tracked.unhealthy:
         return _exit_failure_status(tracked, now, UNHEALTHY_ERROR).with_reason(Reason.UNHEALTHY)
     if tracked.observed.stopped_by_shutdown:
-        return _host_shutdown_status(tracked, now).with_reason(Reason.NODE_SHUT_DOWN)
-    if tracked.should_stop:
-        return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now)
-    if tracked.observed.fencing_reason:  # fenced: SHUTDOWN gets the task replaced regardless of its restart policy
+        status = _host_shutdown_status(tracked, now).with_reason(Reason.NODE_SHUT_DOWN)
+        return replace(status, err=tracked.observed.fencing_reason or status.err)
+    # SHUTDOWN gets a fenced task replaced regardless of its restart policy.
+    if tracked.should_stop or tracked.observed.fencing_reason:
         return build_task_status(tracked, TaskState.SHUTDOWN, "shutdown", now, tracked.observed.fencing_reason)
     if tracked.observed.failure:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)

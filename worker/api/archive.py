@@ -9,7 +9,7 @@ import asyncio
 import base64
 import os
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +26,7 @@ from worker.builder.changes import merge_commit_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
+from worker.engine.lifecycle.freezer import freeze_for_commit
 from worker.engine.synced_mounts import SyncedMounts, is_persistent_mount, list_archive_changes
 from worker.host.events import EventBus
 from worker.host.userns import user_namespace_path
@@ -33,7 +34,6 @@ from worker.images.job_types import ContainerRoot, GetArchiveJob, PutArchiveJob,
 from worker.images.jobs import run_subprocess_job, stream_subprocess_job
 from worker.images.layout import translate_disk_full
 from worker.images.store import LocalImageStore
-from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.users import resolve_user
 from worker.volumes.local import LocalVolumeStore
 from worker.volumes.sync_journal import ABSENT
@@ -41,14 +41,13 @@ from worker.volumes.sync_journal import ABSENT
 
 def routes(
     events: EventBus,
-    runtime: ConmonRuntime,
     images: LocalImageStore,
     volumes: LocalVolumeStore,
     containers: ContainerManager,
     synced_mounts: SyncedMounts,
 ) -> list[web.RouteDef]:
     files = _PathEndpoints(events, images, volumes, containers, synced_mounts)
-    rootfs = _RootfsEndpoints(events, runtime, images, containers)
+    rootfs = _RootfsEndpoints(events, images, containers)
     return [
         web.head("/containers/{id}/archive", files.stat),
         web.get("/containers/{id}/archive", files.get, allow_head=False),
@@ -183,11 +182,8 @@ def _read_synced_version(request: web.Request, container: Container) -> int | No
 
 
 class _RootfsEndpoints:
-    def __init__(
-        self, events: EventBus, runtime: ConmonRuntime, images: LocalImageStore, containers: ContainerManager
-    ) -> None:
+    def __init__(self, events: EventBus, images: LocalImageStore, containers: ContainerManager) -> None:
         self._events = events
-        self._runtime = runtime
         self._images = images
         self._containers = containers
 
@@ -207,7 +203,8 @@ class _RootfsEndpoints:
         container = self._containers.get(request.query.get("container", ""))
         repository, tag = request.query.get("repo", ""), request.query.get("tag", "")
         config = merge_commit_config(container.config, request.query.getall("changes", []), override)
-        async with _frozen(self._runtime, container, enabled=http.query_bool(request, "pause", True)):
+        should_pause = http.query_bool(request, "pause", True)
+        async with freeze_for_commit(container) if should_pause else nullcontext():
             image = await self._images.commit(
                 container.id,
                 config,
@@ -222,33 +219,6 @@ class _RootfsEndpoints:
 
 async def _optional_config(request: web.Request) -> ContainerConfig | None:
     return None if (await request.read()).strip() in (b"", b"null") else await http.read_json(request, ContainerConfig)
-
-
-@asynccontextmanager
-async def _frozen(runtime: ConmonRuntime, container: Container, *, enabled: bool) -> AsyncIterator[None]:
-    """Freeze the container during the block for a consistent snapshot, without reporting it as paused."""
-    if not (enabled and container.running) or container.paused:
-        yield
-        return
-    async with container.lock:
-        frozen = await _try_freeze(runtime, container)
-        try:
-            yield
-        finally:
-            if frozen and not container.suspended:
-                with suppress(Conflict, NotFound):  # it was already exiting
-                    await runtime.resume(container.id)
-
-
-async def _try_freeze(runtime: ConmonRuntime, container: Container) -> bool:
-    """Freeze the container and return True on success. Failure is harmless: an exiting container no longer writes."""
-    if not container.running or container.suspended:
-        return False
-    try:
-        await runtime.pause(container.id)
-    except (Conflict, NotFound):
-        return False
-    return True
 
 
 @asynccontextmanager

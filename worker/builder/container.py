@@ -170,7 +170,7 @@ class BuildCommandRunner:
     async def _remove(self, id: str) -> None:
         """Kill a container's processes and remove whatever is left of it."""
         cgroup = Cgroup(f"{self._settings.cgroup_root}/{id}")
-        cgroup.thaw()
+        cgroup.kill_if_frozen()
         with suppress(ShoalError):  # corrupt runtime state; cleaned up manually below
             await self._runtime.oci.delete(id)
         for _ in range(_KILL_ATTEMPTS):

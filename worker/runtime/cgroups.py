@@ -146,6 +146,21 @@ class Cgroup:
         with contextlib.suppress(OSError):
             file.write_text(value)
 
+    def kill_if_frozen(self) -> None:
+        """Kill all processes of a frozen cgroup, without letting any of them run.
+
+        On cgroup v1, they exit only after a thaw, so SIGKILL must be pending for every one of them first.
+        """
+        if not self.is_freeze_requested():
+            return
+        killed: set[int] = set()
+        while remaining := set(self.pids()) - killed:
+            for pid in remaining:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            killed |= remaining
+        self.thaw()
+
     def oom_kill_count(self) -> int:
         """Return the number of processes killed for exceeding the cgroup's memory limit."""
         file = "memory.events" if self.hierarchies.version == 2 else "memory.oom_control"

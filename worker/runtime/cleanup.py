@@ -27,7 +27,7 @@ _KILL_POLL_INTERVAL = 0.01
 
 async def clean_up_container(oci: OciRuntime, layout: OciBundleLayout, cgroup: Cgroup) -> None:
     """Remove a container in any state. Raises ShoalError if its processes cannot be killed."""
-    cgroup.thaw()
+    cgroup.kill_if_frozen()
     if layout.pid() is None:
         await abort_container_creation(layout)
     try:

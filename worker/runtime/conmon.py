@@ -121,7 +121,7 @@ class ConmonRuntime:
         """Return the exit status after the monitor has exited. A process that outlived the monitor has no streams and is killed."""
         if layout.exit_status() is None:
             cgroup = self._cgroup(layout)
-            cgroup.thaw()
+            cgroup.kill_if_frozen()
             pid = layout.pid()
             if pid and pid in cgroup.pids():
                 signal_process(pid, signals.SIGKILL)
@@ -164,13 +164,7 @@ class ConmonRuntime:
         for target in pids if all else (pid,):
             signal_process(target, signal)
         if signal == signals.SIGKILL:
-            cgroup.thaw()
-
-    async def pause(self, id: str) -> None:
-        await (await self._oci_runtime_for(self._layout(id))).pause(id)
-
-    async def resume(self, id: str) -> None:
-        await (await self._oci_runtime_for(self._layout(id))).resume(id)
+            cgroup.kill_if_frozen()
 
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
         """Change the limits of a running container. `resources` is OCI's linux.resources."""

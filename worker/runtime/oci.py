@@ -143,12 +143,6 @@ class OciRuntime:
         result = await self.run_unchecked("state", id)
         return result.code == 0 and json.loads(result.stdout).get("status") in ("running", "paused")
 
-    async def pause(self, id: str) -> None:
-        await self.run_checked("pause", id)
-
-    async def resume(self, id: str) -> None:
-        await self.run_checked("resume", id)
-
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
         with os.fdopen(os.memfd_create("resources"), "wb") as file:
             file.write(json.dumps(resources).encode())

@@ -140,6 +140,7 @@ import worker.builder.snapshot
 import worker.engine.bundle.exec_spec
 import worker.engine.container.log_archive
 import worker.engine.container.record
+import worker.engine.lifecycle.freezer
 import worker.engine.lifecycle.log_forwarding
 import worker.engine.lifecycle.update
 import worker.engine.resource_usage
@@ -394,6 +395,7 @@ FILES: dict[str, Any] = {
     "replica metadata file": worker.storage.replication.replica_store.ReplicaMetadata,
     "replica file list entry": worker.storage.replication.manifest.FileManifestEntry,
     "granted leases file": worker.storage.fencing.peer_lease_server.StoredNoFailoverPromises,
+    "suspension marker file": worker.engine.lifecycle.freezer.Suspension,
     "fencing deadline file": worker.storage.fencing.deadline_file.FencingDeadline,
     "recovery journal file": worker.storage.recovery.journal.RecoveryJournal,
     "backup plan status file": worker.storage.backups.timing.BackupStatus,

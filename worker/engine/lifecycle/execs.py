@@ -17,7 +17,7 @@ from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
 from common.ids import random_hex_id
 from worker.engine.bundle.exec_spec import ExecRequest, build_exec_process, resolve_exec_user
 from worker.engine.container.container import Container
-from worker.engine.lifecycle.freezer import exec_between_freezes
+from worker.engine.lifecycle.freezer import check_not_suspended, exec_between_freezes
 from worker.engine.spec.ulimits import apply_low_nofile_limit
 from worker.host.events import EventBus
 from worker.host.userns import map_to_host_ids
@@ -182,6 +182,7 @@ class ExecManager:
 def _check_can_exec(container: Container) -> None:
     if container.restarting:
         raise Conflict(f"Container {container.id} is restarting, wait until the container is running")
+    check_not_suspended(container)
     if container.paused:
         raise Conflict(f"Container {container.name} is paused, unpause the container before exec")
     if not container.running:

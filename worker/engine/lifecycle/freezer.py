@@ -1,19 +1,27 @@
-"""Freezes containers briefly. Even if the daemon is killed, they resume within `MAX_FREEZE_SECONDS`.
+"""Owns every freeze and thaw of a container in the daemon. A container runs only while none of these applies:
 
-Three mechanisms thaw them: the end of the `with` block; a watchdog process, on timeout or when the daemon dies; and the next
-daemon, which finds a marker file in the bundle. A container paused by a user has no marker and stays paused.
+* A hold, for a snapshot or a commit. It ends with its `with` block, with a stop, or when the next daemon finds its marker in the
+  bundle. For a snapshot, a watchdog process also ends it after `MAX_FREEZE_SECONDS`, or when the daemon dies.
+* A user's pause, which is the container's status.
+* A suspension, while the node is isolated (worker/storage/fencing). Its marker outlives the daemon, and keeps the fencing watchdog
+  from killing the container for as long as it is frozen.
 
-`suspend_container` freezes without a time limit. It is only for tasks that the fencing watchdog kills if the daemon dies.
+Other modules only call `Cgroup.kill_if_frozen`, after which no process runs again.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from common.errors import ShoalError, Unavailable
+import msgspec
+import structlog
+
+from common.errors import Conflict, ShoalError, Unavailable
+from common.fs.durable import write_file_atomically
 from worker.engine.container.container import Container
 from worker.runtime.base import ExecSpec
 from worker.runtime.cgroups import FREEZE_POLL_INTERVAL, Cgroup
@@ -23,9 +31,25 @@ from worker.runtime.layout import OciBundleLayout
 from worker.runtime.markers import SUSPENDED_MARKER
 
 MAX_FREEZE_SECONDS = 10
+KILLED_WHILE_SUSPENDED = (
+    "killed by fencing without a grace period: the task was paused while this node was cut off, "
+    "and another node may have taken over its volumes"
+)
 _THAW_POLL_INTERVAL = 0.02
 _MARKER_FILE = "held"
 _WATCHDOG_SCRIPT = """timeout "$1" cat; shift; while [ $# -gt 0 ]; do [ -e "$3" ] || echo "$2" >"$1"; shift 3; done"""
+
+log = structlog.get_logger()
+
+
+class Suspension(msgspec.Struct, frozen=True):
+    """Records the lease under which a container was suspended.
+
+    `epochs` holds the placement ID and epoch by volume name. `expires_at` is the end of the lease, in CLOCK_BOOTTIME seconds.
+    """
+
+    epochs: dict[str, tuple[str, int]] = {}
+    expires_at: float = 0.0
 
 
 @asynccontextmanager
@@ -46,8 +70,52 @@ async def freeze_containers(containers: Sequence[Container]) -> AsyncIterator[No
                 )
         finally:
             for container in containers:
-                if not container.suspended:
-                    thaw_container(container)
+                release_hold(container)
+
+
+@asynccontextmanager
+async def freeze_for_commit(container: Container) -> AsyncIterator[None]:
+    """Freeze the container during the block, without a time limit and without reporting it as paused."""
+    if not container.running or container.paused:
+        yield
+        return
+    async with container.lock:
+        try:
+            with suppress(Conflict):  # an exiting container no longer writes
+                await _freeze_for_user(container)
+            yield
+        finally:
+            release_hold(container)
+
+
+async def pause_container(container: Container) -> None:
+    """Freeze a container until `unpause_container` is called. The caller must hold its lock. Raises Conflict."""
+    try:
+        await _freeze_for_user(container)
+        container.set_state(status="paused")
+    finally:
+        release_hold(container)
+
+
+def unpause_container(container: Container) -> None:
+    container.set_state(status="running")
+    if not (container.suspended or _is_held(container)):
+        _thaw(container)
+
+
+async def _freeze_for_user(container: Container) -> None:
+    """Hold a container, even if a process is stuck in the kernel: it freezes when it returns. Raises Conflict."""
+    group = _cgroup_of(container)
+    if not container.running or not group.pids():
+        raise Conflict(f"Container {container.id} is not running")
+    try:
+        async with asyncio.timeout(MAX_FREEZE_SECONDS):
+            await _freeze(container, group)
+    except TimeoutError:
+        if _is_held(container):
+            group.freeze()
+    except Unavailable as error:
+        raise Conflict(error.message) from None
 
 
 async def _freeze(container: Container, group: Cgroup) -> None:
@@ -77,36 +145,127 @@ async def exec_between_freezes(runtime: ConmonRuntime, container: Container, spe
             return await runtime.exec(container.id, spec)
         except ShoalError as error:
             was_frozen = "paused" in error.message and container.frozen_until >= attempted_at
-            if not was_frozen or container.suspended:
+            if not was_frozen or container.suspended or container.paused:
                 raise
 
-        while container.frozen_until > loop.time() and not container.suspended:  # noqa: ASYNC110
+        while container.frozen_until > loop.time() and not (container.suspended or container.paused):  # noqa: ASYNC110
             await asyncio.sleep(_THAW_POLL_INTERVAL)
 
 
-def suspend_container(container: Container) -> None:
-    """Freeze a container until `thaw_container` is called."""
+def release_hold(container: Container) -> None:
+    """End the freeze for a snapshot or a commit. Idempotent."""
+    if not _is_held(container):
+        return
+    if not (container.suspended or container.paused):
+        _thaw(container)
+    (container.bundle / _MARKER_FILE).unlink(missing_ok=True)
+
+
+def recover_freezes(container: Container) -> None:
+    """Keep the previous daemon's suspension, and end its hold."""
+    if (container.bundle / SUSPENDED_MARKER).exists():
+        freeze_suspended(container)
+    release_hold(container)
+
+
+def prepare_for_stop(container: Container) -> None:
+    """End a hold or a suspension, so that the container can handle its stop signal. Kill it if its lease has expired."""
+    if container.suspended:
+        resume_container(container, read_suspension(container).expires_at)
+    release_hold(container)  # the grace period is already running, and a volume snapshot can be retried
+
+
+# -- suspensions
+
+
+def suspend_container(container: Container, suspension: Suspension) -> None:
+    """Freeze a container until it is resumed or killed. Raises OSError, without freezing it, if the marker cannot be written."""
+    write_file_atomically(container.bundle / SUSPENDED_MARKER, msgspec.json.encode(suspension), durable=False)
+    freeze_suspended(container)
+
+
+def freeze_suspended(container: Container) -> None:
+    """Freeze a container that is marked as suspended. Repeat this, because cgroup v1 misses processes forked while freezing."""
     container.suspended = True
     container.frozen_until = float("inf")
     with suppress(OSError):  # it has exited
-        (container.bundle / _MARKER_FILE).touch()
-        (container.bundle / SUSPENDED_MARKER).touch()
         _cgroup_of(container).freeze()
 
 
-def thaw_container(container: Container) -> None:
-    """Thaw a container that this module froze. Idempotent."""
-    marker = container.bundle / _MARKER_FILE
-    if marker.exists():
-        _cgroup_of(container).thaw()
-        (container.bundle / SUSPENDED_MARKER).unlink(missing_ok=True)
-        marker.unlink(missing_ok=True)
+def read_suspension(container: Container) -> Suspension:
+    """Return an expired suspension without epochs if the marker is empty, as version 0.5.0 wrote it."""
+    try:
+        return msgspec.json.decode((container.bundle / SUSPENDED_MARKER).read_bytes(), type=Suspension)
+    except (OSError, msgspec.MsgspecError):
+        return Suspension()
+
+
+def is_suspended_past_deadline(container: Container) -> bool:
+    return container.suspended and _has_passed(read_suspension(container).expires_at)
+
+
+def check_not_suspended(container: Container) -> None:
+    if container.suspended:
+        raise Conflict(f"Container {container.name} is paused by fencing, until this node reaches its cluster again")
+
+
+def resume_container(container: Container, lease_expires_at: float) -> None:
+    """End a suspension, or kill the container if the lease has expired.
+
+    The daemon can stall at any line. It therefore checks the time again after removing the marker: from then on, the fencing
+    watchdog kills the container when the lease expires.
+    """
+    was_held = _is_held(container)
+    if not _has_passed(lease_expires_at):
+        # As a hold, the freeze is ended by the next daemon if this one dies here.
+        with suppress(FileNotFoundError):
+            (container.bundle / SUSPENDED_MARKER).replace(container.bundle / _MARKER_FILE)
+        container.suspended = False
+
+    if _has_passed(lease_expires_at):
+        kill_suspended(container)
+    elif not was_held:
+        release_hold(container)
+
+
+def kill_suspended(container: Container) -> None:
+    """Kill a suspended container without letting any of its processes run, and prevent a restart."""
+    log.warning(KILLED_WHILE_SUSPENDED, container=container.name)
+    container.is_final_run = True
+    container.set_state(error=KILLED_WHILE_SUSPENDED)
+
+    freeze_suspended(container)
+    _cgroup_of(container).kill_if_frozen()
+    forget_freezes(container)
+
+
+def forget_freezes(container: Container) -> None:
+    """Reset a container whose processes have exited or have been killed."""
+    for marker in (_MARKER_FILE, SUSPENDED_MARKER):
+        (container.bundle / marker).unlink(missing_ok=True)
     container.suspended = False
     container.frozen_until = min(container.frozen_until, asyncio.get_running_loop().time())
 
 
+def _has_passed(boot_time: float) -> bool:
+    return time.clock_gettime(time.CLOCK_BOOTTIME) >= boot_time
+
+
+# -- cgroups
+
+
+def _is_held(container: Container) -> bool:
+    return (container.bundle / _MARKER_FILE).exists()
+
+
+def _thaw(container: Container) -> None:
+    _cgroup_of(container).thaw()
+    container.frozen_until = min(container.frozen_until, asyncio.get_running_loop().time())
+
+
 def _cgroup_of(container: Container) -> Cgroup:
-    return Cgroup(OciBundleLayout(container.id, container.bundle).cgroup_path())
+    path = OciBundleLayout(container.id, container.bundle).cgroup_path()
+    return Cgroup(path or container.id)  # an empty path would name the root cgroup
 
 
 @asynccontextmanager

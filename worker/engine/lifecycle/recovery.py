@@ -17,7 +17,7 @@ from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.container.store import IncompleteContainer
 from worker.engine.lifecycle import log_forwarding
-from worker.engine.lifecycle.freezer import thaw_container
+from worker.engine.lifecycle.freezer import forget_freezes, recover_freezes
 from worker.engine.lifecycle.health import initial_health
 from worker.engine.lifecycle.removal import auto_remove_container, destroy_container, release_run_resources
 from worker.engine.lifecycle.running import restart_later, should_restart, watch_running_container
@@ -32,7 +32,7 @@ async def recover_containers(deps: ContainerDeps) -> None:
     """Recover all containers. Call after the other components have started and before serving requests."""
     for record, state in deps.store.load_containers():
         deps.index.add(container := Container(record, state, deps.store))
-        thaw_container(container)
+        recover_freezes(container)
     runs = {container.id: await _inspect_run(deps, container) for container in deps.index}
     await deps.volumes.recover(_volume_users(deps), [id for id, run in runs.items() if isinstance(run, int)])
     await deps.networks.recover([id for id, run in runs.items() if run is not None])
@@ -90,7 +90,8 @@ def _adopt_running(deps: ContainerDeps, container: Container, pid: int) -> None:
     if not container.running:  # a full disk or a crash kept the start from being saved
         container.set_state(starting=False, started_at=datetime.now(UTC), health=initial_health(container))
     frozen = Cgroup(OciBundleLayout(container.id, container.bundle).cgroup_path()).is_freeze_requested()
-    status = "paused" if frozen else "running"
+    is_paused = container.paused if container.suspended else frozen
+    status = "paused" if is_paused else "running"
     if (status, pid) != (container.state.status, container.state.pid):
         container.set_state(status=status, pid=pid)
     watch_running_container(deps, container)
@@ -99,6 +100,7 @@ def _adopt_running(deps: ContainerDeps, container: Container, pid: int) -> None:
 async def _reconcile_stopped(deps: ContainerDeps, container: Container) -> None:
     """Clean up an interrupted start or exit of a stopped container, then apply its restart policy and `--rm`."""
     await release_run_resources(deps, container.id, container.record)
+    forget_freezes(container)
     if log_forwarding.should_forward_logs(container):
         deps.background.spawn(f"forward logs of {container.name}", log_forwarding.forward_logs(deps, container))
     if container.running:  # the host rebooted, or a full disk kept the exit from being saved

@@ -14,6 +14,7 @@ from worker.engine.bundle.preparation import create_runtime_container
 from worker.engine.container.container import SERVICE_NAME_LABEL, Container
 from worker.engine.container.deps import ContainerDeps
 from worker.engine.lifecycle import log_forwarding
+from worker.engine.lifecycle.freezer import forget_freezes
 from worker.engine.lifecycle.health import initial_health, watch_health
 from worker.engine.lifecycle.removal import auto_remove_container, release_run_resources
 from worker.engine.lifecycle.stopping import stop_container
@@ -170,6 +171,7 @@ async def _finish_run(deps: ContainerDeps, container: Container, exit: ExitStatu
         await release_run_resources(deps, container.id, container.record)
     finally:
         container.active = False
+        forget_freezes(container)
         if delay is not None and container.restart_suppressed.is_set():  # stopped during the cleanup
             delay, changes = None, {**changes, "status": "exited", "restart_count": previous.restart_count}
         container.set_state(**changes)

@@ -14,7 +14,7 @@ import structlog
 from common.errors import Conflict, NotFound
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
-from worker.engine.lifecycle.freezer import thaw_container
+from worker.engine.lifecycle import freezer
 from worker.engine.spec.validate import parse_signal
 
 DEFAULT_STOP_TIMEOUT = 10  # seconds between the stop signal and SIGKILL
@@ -54,7 +54,9 @@ async def _terminate(deps: ContainerDeps, container: Container, signum: int, gra
 
 async def signal_container(deps: ContainerDeps, container: Container, signum: int) -> None:
     """Signal a container, thawing it first so that it can react. A container that has just exited is ignored."""
-    thaw_container(container)  # the grace period is already running, and a volume snapshot can be retried
+    if signum == signals.SIGKILL and container.suspended:
+        freezer.kill_suspended(container)
+    freezer.prepare_for_stop(container)
     if container.paused and signum != signals.SIGKILL:
         with suppress(Conflict):
             await unpause(deps, container)
@@ -115,17 +117,16 @@ async def pause(deps: ContainerDeps, container: Container) -> None:
             raise Conflict(f"Container {container.id} is already paused")
         if container.suspended:
             raise Conflict(f"Container {container.id} is already paused, until this node reaches its cluster again")
-        await deps.runtime.pause(container.id)
-        container.set_state(status="paused")
+        await freezer.pause_container(container)
     deps.publish_event(container, "pause")
 
 
 async def unpause(deps: ContainerDeps, container: Container) -> None:
     async with container.lock:
+        freezer.check_not_suspended(container)
         if not container.paused:
             raise Conflict(f"Container {container.id} is not paused")
-        await deps.runtime.resume(container.id)
-        container.set_state(status="running")
+        freezer.unpause_container(container)
     deps.publish_event(container, "unpause")
 
 

@@ -53,6 +53,14 @@ def is_suspended(pid_file: str | Path) -> bool:
     return os.path.exists(os.path.join(os.path.dirname(pid_file), SUSPENDED_MARKER))
 
 
+def has_recorded_epochs(pid_file: str | Path) -> bool:
+    """Return whether the container's suspension records its epochs. Version 0.5.0 records none, and would thaw it after a failover."""
+    try:
+        return os.path.getsize(os.path.join(os.path.dirname(pid_file), SUSPENDED_MARKER)) > 0
+    except OSError:
+        return False
+
+
 def write_lease_start_times(directory: str | Path, since: Sequence[float]) -> None:
     """Overwrite the lease start times in place. Raises OSError."""
     fd = os.open(os.path.join(directory, DEADLINE_FILE), os.O_WRONLY | os.O_CLOEXEC)

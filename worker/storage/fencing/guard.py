@@ -3,22 +3,32 @@
 Usage: `python -m worker.storage.fencing.guard DIRECTORY`. The watchdog sleeps until the next deadline in the deadline file
 (worker/storage/fencing/deadline_file.py), then rereads the file in case the lease was renewed. Writing a byte to the `wake` FIFO
 triggers an immediate check. It exits when no deadlines remain. It imports only the standard library, to keep its memory use low.
+
+A suspended container is spared for as long as the kernel reports it as frozen. The running watchdog holds a lock on DIRECTORY.
 """
 
 from __future__ import annotations
 
 import contextlib
 import ctypes
+import fcntl
 import os
 import select
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
-from worker.storage.fencing.deadline_file import FencingDeadline, is_suspended, mark_fenced, read_fencing_deadlines
+from worker.storage.fencing.deadline_file import (
+    FencingDeadline,
+    has_recorded_epochs,
+    is_suspended,
+    mark_fenced,
+    read_fencing_deadlines,
+)
 
 WAKE_FIFO = "wake"
+FROZEN_RECHECK_INTERVAL = 0.05  # seconds between checks that a container without a lease is still frozen
 KILL_RECHECK_INTERVAL = 0.05  # seconds between checks that killed processes have exited
 _TFD_TIMER_ABSTIME = 1  # flag for timerfd_settime
 
@@ -31,11 +41,19 @@ class FencingWatchdog:
         self._kill_container = kill
         self._signaled: dict[str, float] = {}  # lease start for which each cgroup was signaled
 
-    def enforce_deadlines(self, deadlines: Sequence[tuple[float, FencingDeadline]], now: float) -> float:
-        """Enforce the deadlines that have passed. Return the time of the next check, or infinity if none is needed."""
+    def enforce_deadlines(
+        self, deadlines: Sequence[tuple[float, FencingDeadline]], now: float, suspended: Collection[str] = ()
+    ) -> float:
+        """Enforce the deadlines that have passed. Return the time of the next check, or infinity if none is needed.
+
+        `suspended` holds the cgroups that are suspended and completely frozen.
+        """
         wakeups = [float("inf")]
         for since, deadline in deadlines:
             if not since:
+                continue
+            if now >= since + deadline.stop_after and deadline.cgroup in suspended:
+                wakeups.append(now + FROZEN_RECHECK_INTERVAL)
                 continue
             if now >= since + deadline.kill_after:
                 if self._kill_container(deadline):
@@ -74,10 +92,22 @@ def kill_container(deadline: FencingDeadline) -> bool:
         _try_write(os.path.join(deadline.cgroup, "cgroup.kill"), "1")
         # without cgroup.kill, freeze to prevent forks
         _try_write(deadline.freezer, "FROZEN" if _thaw_value(deadline) == "THAWED" else "1")
-        for pid in _cgroup_pids(deadline.cgroup):
-            _signal_process(pid, signal.SIGKILL)
+        killed: set[int] = set()
+        while remaining := set(_cgroup_pids(deadline.cgroup)) - killed:
+            for pid in remaining:
+                _signal_process(pid, signal.SIGKILL)
+            killed |= remaining
         _try_write(deadline.freezer, _thaw_value(deadline))
     return bool(pids)
+
+
+def is_safely_suspended(deadline: FencingDeadline) -> bool:
+    """Return whether the container is suspended, and the kernel has frozen all of its processes."""
+    if not has_recorded_epochs(deadline.pid_file):
+        return False
+    if deadline.freezer.endswith("freezer.state"):
+        return _try_read(deadline.freezer) == b"FROZEN\n"
+    return b"frozen 1" in _try_read(os.path.join(os.path.dirname(deadline.freezer), "cgroup.events"))
 
 
 def _thaw_value(deadline: FencingDeadline) -> str:
@@ -97,6 +127,14 @@ def _cgroup_pids(cgroup: str) -> Iterator[int]:
 def _signal_process(pid: int, signum: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signum)
+
+
+def _try_read(path: str) -> bytes:
+    try:
+        with open(path, "rb") as file:
+            return file.read()
+    except OSError:
+        return b""
 
 
 def _try_write(file: str, text: str) -> None:
@@ -128,15 +166,47 @@ class BootTimeTimer:
             raise OSError(ctypes.get_errno(), "timerfd_settime")
 
 
+def _kill_predecessor(wake_fd: int) -> None:
+    """Kill a watchdog that reads the same FIFO. It is from version 0.5.0 or earlier, which takes no lock and spares no container."""
+    fifo = os.fstat(wake_fd)
+    pids = {int(name) for name in os.listdir("/proc") if name.isdigit()} - {os.getpid()}
+    for pid in pids:
+        is_watchdog = b"worker.storage.fencing.guard\0" in _try_read(f"/proc/{pid}/cmdline")
+        if is_watchdog and _has_open_file(pid, fifo):
+            _signal_process(pid, signal.SIGKILL)
+
+
+def _has_open_file(pid: int, file: os.stat_result) -> bool:
+    with contextlib.suppress(OSError):
+        for fd in os.listdir(f"/proc/{pid}/fd"):
+            with contextlib.suppress(OSError):
+                if os.path.samestat(os.stat(f"/proc/{pid}/fd/{fd}"), file):
+                    return True
+    return False
+
+
+def check_deadlines(watchdog: FencingWatchdog, directory: str) -> float:
+    """Enforce the deadline file once, and return the time of the next check.
+
+    The daemon renews a lease before it thaws the container. Reading in the opposite order never finds a resumed container overdue.
+    """
+    suspended = {deadline.cgroup for _, deadline in read_fencing_deadlines(directory) if is_safely_suspended(deadline)}
+    deadlines = read_fencing_deadlines(directory)
+    return watchdog.enforce_deadlines(deadlines, time.clock_gettime(time.CLOCK_BOOTTIME), suspended)
+
+
 def run_fencing_watchdog(directory: str) -> None:
-    timer, watchdog = BootTimeTimer(), FencingWatchdog(send_stop_signal, kill_container)
+    fcntl.flock(os.open(directory, os.O_RDONLY | os.O_CLOEXEC), fcntl.LOCK_EX)
+    timer = BootTimeTimer()
+    watchdog = FencingWatchdog(send_stop_signal, kill_container)
     wake = os.open(os.path.join(directory, WAKE_FIFO), os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
     poll = select.poll()
     for fd in (timer.fd, wake):
         poll.register(fd, select.POLLIN)
-    while (
-        when := watchdog.enforce_deadlines(read_fencing_deadlines(directory), time.clock_gettime(time.CLOCK_BOOTTIME))
-    ) != float("inf"):
+
+    check_deadlines(watchdog, directory)  # the search for a predecessor can be slow
+    _kill_predecessor(wake)
+    while (when := check_deadlines(watchdog, directory)) != float("inf"):
         timer.set(when)
         for fd, _ in poll.poll():
             with contextlib.suppress(BlockingIOError):

@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from worker.engine.container.container import Container
-from worker.engine.lifecycle.freezer import suspend_container, thaw_container
 from worker.membership.addresses import split_host_port
 from worker.storage.fencing.lease import VolumeLease
 
@@ -41,7 +40,7 @@ async def is_host_reachable(address: str) -> bool:
 
 
 class IsolationMonitor:
-    """Suspends and resumes the tasks that run under `lease`."""
+    """Suspends the tasks that run under `lease`, which resumes or kills them."""
 
     def __init__(
         self,
@@ -53,18 +52,16 @@ class IsolationMonitor:
         self._manager_addresses = manager_addresses
         self._probe = probe
         self._failed_probes = 0
-        self._suspended: dict[str, Container] = {}  # by ID
 
     async def run(self) -> None:
         while True:
-            if not (self._suspended or self._failed_probes):
+            if not self._failed_probes:
                 await self._lease.has_leased_volumes.wait()
             await asyncio.gather(self.check_isolation(), asyncio.sleep(PROBE_INTERVAL))
 
     async def check_isolation(self) -> None:
         if await self._has_contact():
             self._failed_probes = 0
-            await self._resume_writers()
             return
 
         self._failed_probes += 1
@@ -75,7 +72,7 @@ class IsolationMonitor:
         if self._lease.seconds_since_renewal() < PROBE_AFTER:
             return True
         responses = await asyncio.gather(*map(self._probe, self._peer_addresses()))
-        return not responses or any(responses)
+        return not responses or any(responses) or self._lease.seconds_since_renewal() < PROBE_AFTER
 
     def _peer_addresses(self) -> set[str]:
         addresses = {address for address in self._manager_addresses() if not address.startswith("unix://")}
@@ -85,22 +82,12 @@ class IsolationMonitor:
 
     def _suspend_writers(self) -> None:
         for container in self._lease.running_writers():
-            is_stopping = container.state.manually_stopped or not self._has_valid_lease(container)
-            if container.suspended or container.paused or is_stopping:
+            if container.suspended or container.paused or self._is_stopping(container):
                 continue
             log.warning("node is isolated, pausing a task with a replicated volume", container=container.name)
-            self._suspended[container.id] = container
-            suspend_container(container)
+            self._lease.suspend_writer(container)
 
-    async def _resume_writers(self) -> None:
-        for container in [*self._suspended.values()]:
-            if container.running and not self._has_valid_lease(container):
-                continue  # either the lease is renewed, or the watchdog kills it
-            async with container.lock:  # a snapshot may depend on the freeze
-                thaw_container(container)
-            del self._suspended[container.id]
-            log.info("node is no longer isolated", container=container.name)
-
-    def _has_valid_lease(self, container: Container) -> bool:
-        remaining = self._lease.time_remaining(container)
-        return remaining is None or remaining > 0
+    def _is_stopping(self, container: Container) -> bool:
+        if container.is_permanently_stopped or container.state.manually_stopped or container.state.stopped_by_shutdown:
+            return True
+        return (self._lease.time_remaining(container) or 0) <= 0

@@ -1,12 +1,13 @@
 """Implements the daemon's side of fencing.
 
 This module writes each task's deadlines to a file, keeps the watchdog (worker/storage/fencing/guard.py) running to enforce them, and
-prevents tasks from starting on an expired lease.
+prevents tasks from starting or resuming on an expired lease.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import signal
 import subprocess
@@ -14,6 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import structlog
 
@@ -24,6 +26,7 @@ from common.model import VolumePlacement
 from common.settings import DaemonSettings
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
+from worker.engine.lifecycle import freezer
 from worker.engine.lifecycle.stopping import stop_grace_period, stop_signal
 from worker.host.detached import start_detached_process
 from worker.runtime.cgroups import Cgroup
@@ -37,8 +40,9 @@ from worker.storage.fencing.deadlines import (
     volume_lease_duration,
 )
 from worker.storage.fencing.guard import WAKE_FIFO
+from worker.storage.fencing.suspension import SuspensionVerdict, VolumeEpochs, judge_suspension, record_epochs
 
-LEASE_WAIT_TIMEOUT = 10.0  # seconds that a starting task waits for a valid lease
+LEASE_WAIT_TIMEOUT = 10.0  # seconds that a task waits, before it starts or stops, for a valid lease
 WATCHDOG_POLL_INTERVAL = 1.0  # seconds
 
 log = structlog.get_logger()
@@ -51,6 +55,12 @@ def seconds_since_boot() -> float:
 
 def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+class _SuspendedWriter(NamedTuple):
+    container: Container
+    epochs: VolumeEpochs
+    since: float  # when this daemon suspended or adopted it
 
 
 class VolumeLease:
@@ -76,14 +86,30 @@ class VolumeLease:
         self.leased_volumes: Mapping[str, VolumePlacement] = {}  # placements that could fail over from this node
         self.has_leased_volumes = asyncio.Event()
         self._has_replicas = False  # whether this node is the primary of any replicated volume
-        self.lease_clock = VolumeLeaseClock(
-            max(
-                (since for since, _ in deadline_file.read_fencing_deadlines(self._directory) if since <= clock()),
-                default=0.0,
-            )
-        )
+        self._confirmed = False  # whether a manager has sent the placements
+        self._suspended: dict[str, _SuspendedWriter] = {}  # by container ID
+        # The previous daemon's lease starts, by cgroup. They differ if the replica nodes renewed only some of the volumes.
+        self._inherited_starts = {
+            deadline.cgroup: since
+            for since, deadline in deadline_file.read_fencing_deadlines(self._directory)
+            if 0 < since <= clock()
+        }
+        self._has_inherited_file = bool(self._inherited_starts)
+        self.lease_clock = VolumeLeaseClock(min(self._inherited_starts.values(), default=0.0))
 
-    def set_desired(self, placements: Iterable[VolumePlacement]) -> None:
+    def recover(self, stored_placements: Iterable[VolumePlacement]) -> None:
+        """Apply the placements that the previous daemon stored, and adopt the writers that it suspended."""
+        self.set_desired(stored_placements, confirmed=False)
+        for container in self._containers.list():
+            if not container.suspended:
+                continue
+            epochs = freezer.read_suspension(container).epochs
+            self._suspended[container.id] = _SuspendedWriter(container, epochs, self._clock())
+            if not epochs and self._leased_placements(container) and self._clock() < self._expiry_time(container):
+                self.suspend_writer(container)  # version 0.5.0 recorded no epochs, and no failover is due yet
+
+    def set_desired(self, placements: Iterable[VolumePlacement], *, confirmed: bool = True) -> None:
+        self._confirmed = confirmed
         self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         self._has_replicas = any(p.replicas and p.primary == self._node_id() for p in self.placements.values())
@@ -94,13 +120,15 @@ class VolumeLease:
         if self.leased_volumes or before:
             self._deadlines_changed.set()
             self._lease_updated.set()  # a task that is waiting to start may have lost its volume
+        self._review_suspensions()
 
     def heartbeat_timestamp(self) -> float:
         """Return the timestamp to send with the next heartbeat, or 0 if no acknowledgment is needed.
 
         Once started, the lease is renewed even while no volume needs it, so that it is still valid if a volume gains a replica later.
         """
-        return self._clock() if self._has_replicas or self.lease_clock.last_acked_heartbeat else 0.0
+        needs_ack = self._has_replicas or self._suspended or self.lease_clock.last_acked_heartbeat
+        return self._clock() if needs_ack else 0.0
 
     def record_leader_ack(self, sent_at: float) -> None:
         """Renew the lease: the leader has acknowledged the heartbeat with timestamp `sent_at`."""
@@ -132,13 +160,21 @@ class VolumeLease:
     def time_remaining(self, container: Container) -> float | None:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
         placements = self._leased_placements(container)
-        return (
-            self.lease_clock.lease_start(placements)
-            + self._build_deadline(container, placements).stop_after
-            - self._clock()
-            if placements
-            else None
-        )
+        if not placements:
+            return None
+        deadline = self._build_deadline(container, placements)
+        return self._lease_start(placements, deadline) + deadline.stop_after - self._clock()
+
+    def _expiry_time(self, container: Container) -> float:
+        """Return when the watchdog kills the container, or infinity if it needs no lease."""
+        placements = self._leased_placements(container)
+        if not placements:
+            return float("inf")
+        deadline = self._build_deadline(container, placements)
+        return self._lease_start(placements, deadline) + deadline.kill_after
+
+    def _lease_start(self, placements: Sequence[VolumePlacement], deadline: FencingDeadline) -> float:
+        return max(self.lease_clock.lease_start(placements), self._inherited_starts.get(deadline.cgroup, 0.0))
 
     async def admit_task(self, container: Container) -> None:
         """Wait for a valid lease and record the task's deadlines before it starts.
@@ -182,7 +218,11 @@ class VolumeLease:
 
     def fencing_reason(self, container: Container) -> str:
         """Return an explanation if the container was stopped by fencing, otherwise ""."""
-        if container.is_alive or not (container.bundle / deadline_file.FENCED_MARKER).exists():
+        if container.is_alive:
+            return ""
+        if container.state.error == freezer.KILLED_WHILE_SUSPENDED:
+            return container.state.error
+        if not (container.bundle / deadline_file.FENCED_MARKER).exists():
             return ""
         return "stopped by fencing: this node lost contact with the managers, so the task's volumes may fail over to another node"
 
@@ -192,6 +232,7 @@ class VolumeLease:
             if not (self.leased_volumes or self._written_deadlines):
                 await self._deadlines_changed.wait()
             self._deadlines_changed.clear()
+            self._review_suspensions()
             try:
                 await self._sync_watchdog()
             except (OSError, Unavailable, subprocess.SubprocessError) as error:
@@ -200,18 +241,76 @@ class VolumeLease:
 
     async def _sync_watchdog(self) -> None:
         self._write_deadlines()
-        now, pending = (
-            self._clock(),
-            [(self.lease_clock.lease_start(placements), deadline) for placements, deadline in self._written_deadlines],
-        )
+        now = self._clock()
+        pending = [
+            (self._lease_start(placements, deadline), deadline) for placements, deadline in self._written_deadlines
+        ]
         soonest = min((since + deadline.stop_after for since, deadline in pending if since), default=float("inf"))
         wake = soonest < self._watchdog_wake_time or self._watchdog_wake_time < now
         self._watchdog_wake_time = soonest
-        running = self._directory.exists() and _probe_watchdog(self._directory / WAKE_FIFO, wake)
-        if not running and any(since and now < since + deadline.kill_after for since, deadline in pending):
+        if not self._directory.exists() or _probe_watchdog(self._directory, wake):
+            return
+        has_future_deadline = any(since and now < since + deadline.kill_after for since, deadline in pending)
+        if has_future_deadline or any(map(self._is_expired, self.running_writers())):
             await asyncio.to_thread(
                 start_detached_process, "worker.storage.fencing.guard", str(self._directory), self._directory / "log"
             )
+
+    # -- suspended writers
+
+    def suspend_writer(self, container: Container) -> None:
+        """Freeze a task until its lease is renewed. If that fails, the watchdog stops it like any other task."""
+        epochs = record_epochs(self._leased_placements(container))
+        try:
+            freezer.suspend_container(container, freezer.Suspension(epochs, self._expiry_time(container)))
+        except OSError as error:
+            log.error("failed to pause a task", container=container.name, error=str(error))
+            return
+        self._suspended[container.id] = _SuspendedWriter(container, epochs, self._clock())
+
+    async def wait_for_resumption(self, container: Container) -> None:
+        """Give a suspended task time to resume. A manager's request to stop it arrives just before the renewal that lets it save."""
+        until = self._clock() + LEASE_WAIT_TIMEOUT
+        while container.suspended and self._clock() < until:
+            self._lease_updated.clear()
+            await wait_event(max(until - self._clock(), 0), self._lease_updated)
+
+    def _review_suspensions(self) -> None:
+        for writer in [*self._suspended.values()]:
+            if writer.container.suspended:
+                self._review_suspension(writer)
+            if not writer.container.suspended:
+                del self._suspended[writer.container.id]
+                self._lease_updated.set()
+
+    def _review_suspension(self, writer: _SuspendedWriter) -> None:
+        container = writer.container
+        verdict = judge_suspension(
+            writer.epochs,
+            self.placements,
+            self.lease_clock,
+            node_id=self._node_id(),
+            confirmed=self._confirmed,
+            fresh_after=writer.since,
+        )
+        if verdict is SuspensionVerdict.KILL:
+            freezer.kill_suspended(container)
+        elif self._is_expired(container):
+            return
+        elif verdict is SuspensionVerdict.RESUME:
+            self._resume_writer(container)
+        else:
+            freezer.freeze_suspended(container)
+
+    def _resume_writer(self, container: Container) -> None:
+        """Resume a task, unless the watchdog would kill it because the renewal cannot be written."""
+        try:
+            self._write_deadlines()
+            self._write_lease_starts()
+            log.info("lease was renewed, resuming a task with a replicated volume", container=container.name)
+            freezer.resume_container(container, self._expiry_time(container))
+        except (OSError, Unavailable) as error:
+            log.error("failed to resume a task", container=container.name, error=str(error))
 
     # -- deadline file
 
@@ -225,9 +324,10 @@ class VolumeLease:
             for task in tasks
             if (placements := self._leased_placements(task))
         ]
-        if entries == self._written_deadlines:
+        has_obsolete_file = self._confirmed and self._has_inherited_file
+        if entries == self._written_deadlines and not has_obsolete_file:
             return
-        since = [self.lease_clock.lease_start(placements) for placements, _ in entries]
+        since = [self._lease_start(placements, deadline) for placements, deadline in entries]
         try:
             self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
             write_file_atomically(
@@ -238,15 +338,18 @@ class VolumeLease:
         except OSError as error:
             raise Unavailable(f"failed to write fencing deadlines to {self._directory}: {error.strerror}") from None
         self._written_deadlines = entries
+        self._has_inherited_file = False
 
     def _publish_renewal(self) -> None:
         self._lease_updated.set()
+        with suppress(OSError):  # safe: tasks are then fenced early, never late
+            self._write_lease_starts()
+        self._review_suspensions()
+
+    def _write_lease_starts(self) -> None:
         if self._written_deadlines:
-            with suppress(OSError):  # safe: tasks are then fenced early, never late
-                deadline_file.write_lease_start_times(
-                    self._directory,
-                    [self.lease_clock.lease_start(placements) for placements, _ in self._written_deadlines],
-                )
+            since = [self._lease_start(placements, deadline) for placements, deadline in self._written_deadlines]
+            deadline_file.write_lease_start_times(self._directory, since)
 
     def _leased_placements(self, container: Container) -> list[VolumePlacement]:
         """Return the placements of the leased volumes that the container writes to. Standalone containers are never fenced."""
@@ -269,8 +372,9 @@ class VolumeLease:
         )
 
 
-def _probe_watchdog(fifo: Path, wake: bool) -> bool:
-    """Return whether a watchdog is running, and wake it if `wake` is set. Raises OSError."""
+def _probe_watchdog(directory: Path, wake: bool) -> bool:
+    """Return whether a current watchdog is running, and wake any watchdog if `wake` is set. Raises OSError."""
+    fifo = directory / WAKE_FIFO
     if not fifo.exists():
         os.mkfifo(fifo, 0o600)
     try:
@@ -283,4 +387,15 @@ def _probe_watchdog(fifo: Path, wake: bool) -> bool:
                 os.write(fd, b"!")
     finally:
         os.close(fd)
-    return True
+    return _is_locked(directory)
+
+
+def _is_locked(directory: Path) -> bool:
+    fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    finally:
+        os.close(fd)
+    return False

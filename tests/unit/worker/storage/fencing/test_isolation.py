@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -10,6 +9,8 @@ from msgspec.structs import replace
 from common.model.volume_placement import FAILOVER_NEVER
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from tests.unit.worker.storage.fencing.test_lease import LeaseHarness, fake_container
+from worker.engine.container.record import ContainerState
+from worker.engine.lifecycle import freezer
 from worker.storage.fencing import isolation
 from worker.storage.fencing.isolation import IsolationMonitor, is_host_reachable
 
@@ -17,7 +18,7 @@ from worker.storage.fencing.isolation import IsolationMonitor, is_host_reachable
 class Primary(LeaseHarness):
     def __init__(self, directory):
         super().__init__(directory)
-        state = {"running": True, "paused": False, "suspended": False, "state": SimpleNamespace(manually_stopped=False)}
+        state = {"running": True, "paused": False, "suspended": False}
         self.db = fake_container("db", "data", name="db", lock=asyncio.Lock(), **state)
         self.cache = fake_container("cache", "cache", **state)
         self.containers = [self.db, self.cache]
@@ -38,12 +39,12 @@ class Primary(LeaseHarness):
 
 @pytest.fixture
 def primary(tmp_path, monkeypatch):
-    monkeypatch.setattr(isolation, "suspend_container", lambda container: setattr(container, "suspended", True))
-    monkeypatch.setattr(isolation, "thaw_container", lambda container: setattr(container, "suspended", False))
+    monkeypatch.setattr(freezer, "suspend_container", lambda container, _: setattr(container, "suspended", True))
+    monkeypatch.setattr(freezer, "resume_container", lambda container, _: setattr(container, "suspended", False))
     return Primary(tmp_path)
 
 
-async def test_writers_are_suspended_until_a_peer_responds(primary):
+async def test_writers_are_suspended_until_the_lease_is_renewed(primary):
     await primary.advance(4)
     assert not primary.db.suspended
 
@@ -53,6 +54,16 @@ async def test_writers_are_suspended_until_a_peer_responds(primary):
 
     primary.reachable.add("replica:1")
     await primary.advance(1)
+    assert primary.db.suspended
+
+    primary.lease.renew_from_replica_promises(primary.placement, primary.now)
+    assert not primary.db.suspended
+
+
+@pytest.mark.parametrize("cause", ["manually_stopped", "stopped_by_shutdown"])
+async def test_stopping_writer_is_not_suspended(primary, cause):
+    primary.db.state = ContainerState(**{cause: True})
+    await primary.advance(10)
     assert not primary.db.suspended
 
 

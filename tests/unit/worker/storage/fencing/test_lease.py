@@ -12,7 +12,7 @@ from common.model.container import ContainerConfig
 from common.settings import DaemonSettings
 from tests.unit.worker.storage.fencing.test_deadlines import make_volume_placement
 from worker.engine.container.container import TASK_LABEL, Container
-from worker.engine.container.record import MountPoint
+from worker.engine.container.record import ContainerState, MountPoint
 from worker.engine.containers import ContainerManager
 from worker.storage.fencing import deadline_file, lease
 from worker.storage.fencing.lease import VolumeLease
@@ -29,6 +29,7 @@ def fake_container(id: str, *volumes: str, rw: bool = True, task: bool = True, *
         "removing": False,
         "is_permanently_stopped": False,
         "is_alive": True,
+        "state": ContainerState(),
     }
     return cast(Container, SimpleNamespace(**{**defaults, **overrides}))
 
@@ -132,6 +133,20 @@ async def test_deadlines_survive_daemon_restart(harness: LeaseHarness) -> None:
     await harness.lease.admit_task(db[0])
     harness.now += 30
     assert harness.start().time_remaining(db[0]) == 4.0
+
+
+async def test_daemon_restart_does_not_extend_one_volumes_peer_lease_to_another(harness: LeaseHarness) -> None:
+    placements = [make_volume_placement(), make_volume_placement("logs")]
+    harness.containers = [fake_container("db", "data"), fake_container("logger", "logs")]
+    harness.lease.set_desired(placements)
+    harness.lease.record_leader_ack(999.0)
+    await harness.lease.admit_task(harness.containers[0])
+    harness.now += 30
+    harness.lease.renew_from_replica_promises(placements[1], harness.now)
+
+    restarted = harness.start()
+    restarted.set_desired(placements)
+    assert [*map(restarted.time_remaining, harness.containers)] == [4.0, 35.0]
 
 
 def test_fenced_task_reports_reason_even_after_lease_is_renewed(harness: LeaseHarness, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ async def test_placements_are_applied_before_later_heartbeat_acks(tmp_path: Path
         pass
 
     lease = SimpleNamespace(
-        set_desired=lambda placements: calls.append([placement.primary for placement in placements]),
+        set_desired=lambda placements, **_: calls.append([placement.primary for placement in placements]),
         record_leader_ack=calls.append,
     )
     agent = SimpleNamespace(assign=noop, resend_statuses=noop)
