@@ -44,6 +44,7 @@ BENCHMARKS = (
     "failover",
     "app_failover",
     "reboot",
+    "outage",
     "move",
     "compose_import",
     "server_move",

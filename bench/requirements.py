@@ -22,6 +22,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "backend_release": (*_LAB_PROGRAMS, "nginx", "caddy"),
     "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
+    "outage": (*_LAB_PROGRAMS, "redis-cli"),
     "reboot": (*_LAB_PROGRAMS, "curl", "pgbench", "docker-registry", "skopeo", "mkfs.xfs"),
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),
