@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
@@ -110,6 +111,20 @@ class ServerEvents:
             expiry = self._site.certificate(host).not_after
             require(expiry > self._site.now() + RENEWAL_AGE, f"{host.name} keeps its old certificate")
 
+    # -- network
+
+    def outage(self, _: Host, seconds: int) -> None:
+        """Cut the links between all servers."""
+        self._cut("all", seconds)
+
+    def partition(self, host: Host, seconds: int) -> None:
+        self._cut(host.name, seconds)
+
+    def _cut(self, group: str, seconds: int) -> None:
+        self._site.lab.cut(group, "all")
+        time.sleep(seconds)
+        self._site.lab.heal()
+
     # -- disks
 
     def full_disk(self, host: Host) -> None:
@@ -207,9 +222,10 @@ class ServerEvents:
 
 
 class Event(NamedTuple):
-    apply: Callable[[ServerEvents, Host], None]
+    apply: Callable[..., None]  # a method of ServerEvents
     weight: int
     is_planned: bool = False
+    is_outage: bool = False  # it takes a duration, and no process crashes
     affects_backups: bool = False  # a restore is tested only after these, because restic is expensive
     spares_sole_manager: bool = False  # otherwise the event would need a command over SSH
 
@@ -227,6 +243,8 @@ EVENTS = {
         Event(ServerEvents.new_address, 2, is_planned=True),
         Event(ServerEvents.long_absence, 1, is_planned=True, affects_backups=True),
         Event(ServerEvents.replace, 2, is_planned=True, affects_backups=True),
+        Event(ServerEvents.outage, 3, is_outage=True),
+        Event(ServerEvents.partition, 2, is_outage=True),
         Event(ServerEvents.reset, 3),
         Event(ServerEvents.reset_all, 1),
         Event(ServerEvents.power_failure, 1),

@@ -11,7 +11,7 @@ from functools import partial
 from examples.lab.host import Host
 from examples.lab.layout import LabError
 from examples.lab.processes import run
-from tests.databases.life import disks
+from tests.databases.life import disks, memory_store
 from tests.databases.life.client import RowClient
 from tests.databases.life.site import WEB_PORT, WEB_REPLICAS, Site, require, retry
 from tests.databases.row_cluster import STACK, TARGET, VOLUME
@@ -26,6 +26,7 @@ class Invariant(StrEnum):
     HANDOVER = "a shutdown hands its work over"
     LOSS_REPORTED = "any other loss is reported"
     DATA_KEPT = "surviving data is kept"
+    MEMORY_KEPT = "unsaved data survives without a crash or failover"
     BACKUP_RESTORES = "the newest backup restores"
     STATUS_TRUE = "status is true"
     REDUNDANCY = "the cluster regains its redundancy"
@@ -50,6 +51,7 @@ class InvariantChecker:
         self._intact_primary: Host | None = None  # the primary before the event, unless a disk was destroyed
         self._backup_rows: set[int] = set()
         self._backup_ids: set[str] = set()
+        self._store_keys: set[str] = set()
 
     @contextmanager
     def _checking(self, invariant: Invariant) -> Iterator[None]:
@@ -135,6 +137,14 @@ class InvariantChecker:
             retry(self._require_healthy_status)
         self._intact_primary = retry(self._site.primary)
         return len(missing)
+
+    def check_memory_store(self, new_key: str, *, must_survive: bool) -> None:
+        """Check the keys from before the event, and add an unsaved one for the next event."""
+        keys = retry(lambda: memory_store.add_key(self._site.primary(), new_key))
+        if must_survive:
+            with self._checking(Invariant.MEMORY_KEPT):
+                require(self._store_keys <= keys, f"the store has lost {sorted(self._store_keys - keys)}")
+        self._store_keys = keys
 
     def _check_redundancy(self) -> None:
         site = self._site
@@ -248,7 +258,7 @@ class InvariantChecker:
         require(cluster["Nodes"] == cluster["ReadyNodes"] == site.size, f"{site.size} servers run, but got {cluster}")
 
         locations = {}
-        for service, desired in zip(status["Services"], (1, WEB_REPLICAS), strict=True):
+        for service, desired in zip(status["Services"], (1, 1, WEB_REPLICAS), strict=True):
             hosts = [host.name for host in site.members for _ in service_containers(host, service["Name"])]
             require(service["Ready"] == len(hosts) == desired, f"containers run on {hosts}, but got {service}")
             locations[service["Name"]] = hosts

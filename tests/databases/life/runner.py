@@ -15,6 +15,7 @@ from tests.databases.life.site import Site, lab_site, log, retry
 from tests.databases.row_cluster import keep_logs_on_failure
 
 ROLE_WEIGHTS = {"primary": 2, "leader": 1, "replica": 1}
+OUTAGE_SECONDS = 15, 120  # minimum and maximum
 
 
 class Step(NamedTuple):
@@ -22,24 +23,32 @@ class Step(NamedTuple):
 
     event: str
     role: str = "primary"
+    seconds: int = 65  # of an outage
 
     def __str__(self) -> str:
-        return f"{self.event} {self.role}"
+        duration = f" {self.seconds}" if EVENTS[self.event].is_outage else ""
+        return f"{self.event} {self.role}{duration}"
 
 
 def generate_steps(seed: int, count: int) -> list[Step]:
     generator = random.Random(seed)
     events = [name for name, event in EVENTS.items() for _ in range(event.weight)]
     roles = [*Counter(ROLE_WEIGHTS).elements()]
-    return [Step(generator.choice(events), generator.choice(roles)) for _ in range(count)]
+    return [
+        Step(generator.choice(events), generator.choice(roles), generator.randint(*OUTAGE_SECONDS))
+        for _ in range(count)
+    ]
 
 
 def parse_steps(text: str) -> list[Step]:
-    """Parse a sequence such as "deploy; reboot leader". Raises ValueError."""
-    steps = [Step(*part.split()) for part in text.split(";")]
-    for step in steps:
+    """Parse a sequence such as "deploy; reboot leader; partition primary 30". Raises ValueError."""
+    steps = []
+    for part in text.split(";"):
+        words = part.split()
+        step = Step(*words[:2], *map(int, words[2:]))
         if step.event not in EVENTS or step.role not in ROLE_WEIGHTS:
-            raise ValueError(f"unknown step: {step}")
+            raise ValueError(f"unknown step: {part}")
+        steps.append(step)
     return steps
 
 
@@ -57,6 +66,7 @@ class LifeRunner:
         with self._client.writing():
             self._checker.check_recovery(is_planned=True, started_at=self._site.now())
             self._events.back_up(self._site.members[0])
+            self._checker.check_memory_store("step0", must_survive=False)
             for number, step in enumerate(steps, 1):
                 try:
                     self._run_step(number, step)
@@ -73,10 +83,16 @@ class LifeRunner:
         event = EVENTS[step.event]
         host = retry(partial(self._select_host, step))
         log(f"step {number}: {step} ({host.name})")
-        event.apply(self._events, host)
+        primary = retry(self._site.primary)
+        if event.is_outage:
+            event.apply(self._events, host, step.seconds)
+        else:
+            event.apply(self._events, host)
 
         if lost := self._checker.check_recovery(is_planned=event.is_planned, started_at=started_at):
             log(f"  the loss of {lost} rows was reported")
+        is_harmless_outage = event.is_outage and retry(self._site.primary) is primary
+        self._checker.check_memory_store(f"step{number}", must_survive=event.is_planned or is_harmless_outage)
         if event.affects_backups:
             self._checker.check_backup_restores(host if host in self._site.members else self._site.members[-1])
         self.counts[step.event] += 1

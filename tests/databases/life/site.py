@@ -17,6 +17,7 @@ from examples.lab.cluster import MANAGER_TIMEOUT, PORT
 from examples.lab.host import Host
 from examples.lab.layout import LabError
 from examples.lab.processes import load_factor, run
+from tests.databases.life.memory_store import store_service
 from tests.databases.row_cluster import NETWORKED_POSTGRES, STACK, TARGET, VOLUME, database_service
 from tests.harness import warm
 from tests.harness.images import BUSYBOX, busybox_layer, layer
@@ -213,7 +214,8 @@ class Site:
         }
         volume = {"x-shoal": {"copies": self.size - 1, "failover_after": f"{FAILOVER_AFTER}s", "every": "3s"}}
         file = self._project / "compose.json"
-        file.write_text(json.dumps({"services": {"db": database, "web": web}, "volumes": {"data": volume}}))
+        services = {"db": database, "store": store_service(database["image"]), "web": web}
+        file.write_text(json.dumps({"services": services, "volumes": {"data": volume}}))
 
         self._deploy_count += 1
         self.release = self._deploy_count

@@ -52,6 +52,12 @@ BUGS = {
         "power_failure; power_failure",
         "survived the event",
     ),
+    Invariant.MEMORY_KEPT: InjectedBug(
+        {"worker/storage/fencing/deadline_file.py": "has_recorded_epochs = lambda _: False"},
+        3,
+        "outage primary 30",
+        "the store has lost",
+    ),
     Invariant.BACKUP_RESTORES: InjectedBug(
         {"worker/storage/backups/selection.py": "find_restore_candidates = lambda snapshots, _: snapshots[:1]"},
         2,
