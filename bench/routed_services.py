@@ -53,6 +53,7 @@ def _measure(nodes: int, count: int) -> RoutedRun:
         poll_until(lambda: cluster.count_started() >= 2 * count, WAIT_TIMEOUT)
         for name in names:
             wait_for_update(client, name)
+        poll_until(lambda: cluster.count_running() == count, WAIT_TIMEOUT)
         updated_cpu = cluster.manager_cpu_seconds()
 
         return RoutedRun(

@@ -22,7 +22,7 @@ from manager.api.base import Endpoints
 from manager.dispatcher import endpoints
 from manager.dispatcher.peers import data_path_address
 from manager.scheduling.allocator import networks as allocation
-from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.scheduling.allocator.addresses import count_addresses
 from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
 from manager.state.network_defaults import cluster_settings, with_network_defaults
@@ -54,7 +54,7 @@ class NetworksApi(Endpoints):
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
         network = require_object(view, Network, request.match_info["id"])
-        status = AddressAllocator(view, network).status()
+        status = count_addresses(view, network)
         info = replace(inspect_network(network), peers=_peer_nodes(view, network) or UNSET, status=status)
         if http.query_bool(request, "verbose"):
             info = replace(info, services=_services_json(view, network))

@@ -17,9 +17,9 @@ SETTINGS_ID = "cluster"  # the only key in Assignments.web
 def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secret]) -> WebSettings | None:
     """Return the proxy settings, or None if there is neither a route nor a health port."""
     config = next((cluster.web for cluster in view.all(Cluster)), WebConfig())
-    if not any(view.sizes(Service, "web")) and not config.health_port:
+    if not view.size(Service, "routes", "any") and not config.health_port:
         return None
-    routes = [route for service in services_with_routes(view) for route in service.spec.web]
+    routes = [route for service in view.find(Service, "routes", "with files") for route in service.spec.web]
 
     def read_secrets(ids: Iterable[str]) -> dict[str, bytes]:
         secrets = (view.get(Secret, id) for id in dict.fromkeys(ids) if id)
@@ -62,13 +62,12 @@ def load_proxy_certificate(
 
 def certificate_secret_ids(view: StoreView) -> Iterator[str]:
     """Yield the IDs of the secrets that hold user-provided certificates."""
-    for service in services_with_routes(view):
+    for service in view.find(Service, "routes", "with files"):
         yield from (route.certificate for route in service.spec.web if route.certificate)
 
 
 def services_with_routes(view: StoreView) -> Iterable[Service]:
-    services = (service for route in view.sizes(Service, "web") for service in view.find(Service, "web", route))
-    return {service.id: service for service in services}.values()
+    return view.find(Service, "routes", "any")
 
 
 def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:

@@ -21,7 +21,7 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.findings.finding import Finding, Kind
 from manager.registry.replication import is_fully_replicated
-from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, summarize_names
 from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
@@ -51,7 +51,7 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
 
 def check_free_addresses(view: StoreView) -> Iterator[Finding]:
     for network in view.all(Network):
-        if text := describe_address_shortage(network.spec.name, AddressAllocator(view, network).status()):
+        if text := describe_address_shortage(network.spec.name, count_addresses(view, network)):
             hint = describe_shortage_remedy(is_ingress=network.spec.ingress)
             yield Finding(Kind.ADDRESS_SHORTAGE, WARNING, network.spec.name, text, hint)
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.model import Network, Node, Service, Task
 from common.model.service_policy import START_FIRST
 from common.net.subnet_warnings import describe_address_shortage, describe_shortage_remedy
-from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.allocator.networks import allocate_networks, is_network_allocated
 from manager.scheduling.allocator.services import service_overlay_networks
 from manager.scheduling.scheduler.filters import NodeFilterPipeline, is_schedulable, node_filters_for_task
@@ -94,7 +94,7 @@ def _describe_address_shortages(view: StoreView, demand: Counter[str]) -> Iterat
         count = demand[network.id]
         if network.spec.ingress:
             count += view.count(Node) - view.size(Node, "network", network.id)
-        if text := describe_address_shortage(network.spec.name, AddressAllocator(view, network).status(), count):
+        if text := describe_address_shortage(network.spec.name, count_addresses(view, network), count):
             yield f"{text}: {describe_shortage_remedy(is_ingress=network.spec.ingress)}"
 
 

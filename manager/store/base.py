@@ -154,7 +154,9 @@ class StoreView(Protocol):
         * Task: "service", "node", "slot", "state" (TaskState values), "phase" (see `task_phase_index_keys`). A
           slot key is f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed
           with the suffix f".{iteration}".
-        * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs).
+        * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs), "address"
+          (allocated addresses, as "10.0.1.2/24").
+        * Service: "routes" ("any" if it declares a route, and "with files" if one refers to a secret or config).
         * Network: "ingress" ("true" for the ingress network, whatever its name).
         * Task: "secret", "config" (IDs that its own spec references).
         * Service: "depends_on" (lowercase full names), "port" (claimed ports, as "80/tcp"), "volume" (mounted names, "{{" for

@@ -41,6 +41,7 @@ from common.web.service_routes import (
     defined_traefik_middlewares,
     explicit_web_routes,
     referenced_traefik_middlewares,
+    route_secret_and_config_ids,
 )
 from manager.store.host_path_keys import host_path_keys, service_host_path_keys, service_read_only_path_keys
 from manager.store.resource_keys import resource_key, revision_resource_keys, spec_resource_keys, template_resource_keys
@@ -244,6 +245,13 @@ def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:
     )
 
 
+def _route_keys(service: Service) -> Iterator[str]:
+    if explicit_web_routes(service.spec):
+        yield "any"
+        if any(route_secret_and_config_ids(service.spec)):
+            yield "with files"
+
+
 def _used_resource_keys(service: Service) -> Iterable[str]:
     copies = (resource_key("image", copy) for copy in service.image_copies.values())
     return dict.fromkeys((*spec_resource_keys(service.spec), *copies))
@@ -305,8 +313,14 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "network": _index_on("attached_containers", "attachments")(
             lambda node: dict.fromkeys(entry.network_id for entry in (*node.attached_containers, *node.attachments))
         ),
+        "address": _index_on("attached_containers", "attachments")(
+            lambda node: [
+                address for entry in (*node.attached_containers, *node.attachments) for address in entry.addresses
+            ]
+        ),
     },
     Service: {
+        "address": _index_on("endpoint")(lambda service: [vip.addr for vip in service.endpoint.virtual_ips]),
         "network": _index_on("spec", "endpoint")(networks_of_service),
         "uses": _index_on("spec", "image_copies")(_used_resource_keys),
         "former": _index_on("former_services")(lambda service: dict(service.former_services)),
@@ -330,6 +344,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "web": _index_on("spec")(
             lambda service: dict.fromkeys(address.host_path for address in explicit_web_routes(service.spec))
         ),
+        "routes": _index_on("spec")(_route_keys),
         "host": _index_on("spec")(
             lambda service: dict.fromkeys(route.host for route in explicit_web_routes(service.spec))
         ),
@@ -364,6 +379,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     Secret: {"pending_delete": _PENDING_DELETE_INDEX},
     Config: {"pending_delete": _PENDING_DELETE_INDEX},
     Task: {
+        "address": _index_on_task_definition(
+            lambda task: [address for attachment in task.networks_attachments for address in attachment.addresses]
+        ),
         "service": _index_on_task_definition(lambda task: _optional_key(task.service_id)),
         "node": _index_on("node_id")(lambda task: _optional_key(task.node_id)),
         "slot": _index_on("service_id", "slot", "node_id", "job_iteration")(_slot_keys),

@@ -10,8 +10,9 @@ so a reused address of either family keeps its MAC address and neighbor caches s
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
+from functools import cache, partial
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from itertools import chain, filterfalse
 
@@ -35,9 +36,13 @@ def address_to_int(address: str) -> int:
 
 
 class AddressPool:
-    """Tracks the used addresses of one IPAM pool. Allocated addresses are returned with the subnet's prefix length."""
+    """Tracks the used addresses of one IPAM pool. Allocated addresses are returned with the subnet's prefix length.
 
-    def __init__(self, pool: IPAMPool) -> None:
+    `is_stored` takes an address in that form, and returns whether an object in the store holds it.
+    """
+
+    def __init__(self, pool: IPAMPool, is_stored: Callable[[str], bool] = lambda _: False) -> None:
+        self._is_stored = cache(lambda address: is_stored(self._format(address)))  # shared with copies of the pool
         self.subnet: Subnet = ip_network(pool.subnet)
         self.range: Subnet = ip_network(pool.ip_range) if pool.ip_range else self.subnet
         self._low, self._high = int(self.range.network_address), int(self.range.broadcast_address)
@@ -62,9 +67,12 @@ class AddressPool:
 
     def allocate_exact(self, address: int) -> str | None:
         """Allocate the given address, which may be outside the pool's range. Return None if it is in use."""
-        if address in self.allocated:
+        if address in self.allocated or self._is_stored(address):
             return None
         self.allocated.add(address)
+        return self._format(address)
+
+    def _format(self, address: int) -> str:
         return f"{_format_address(address, self.subnet.version)}/{self.subnet.prefixlen}"
 
     def allocate_ipv6_for_ipv4(self, address: int) -> str | None:
@@ -77,7 +85,8 @@ class AddressPool:
     def allocate(self) -> str | None:
         """Allocate the next free address. Return None if the pool is exhausted."""
         candidates = chain(range(self._cursor, self._high + 1), range(self._low, self._cursor))
-        if (address := next(filterfalse(self.allocated.__contains__, candidates), None)) is None:
+        free = filterfalse(self._is_stored, filterfalse(self.allocated.__contains__, candidates))
+        if (address := next(free, None)) is None:
             return None
         self._cursor = address + 1 if address < self._high else self._low
         return self.allocate_exact(address)
@@ -88,11 +97,9 @@ class AddressAllocator:
 
     def __init__(self, view: StoreView, network: Network, *, exclude: str = "") -> None:
         self.network = network
-        self._pools = [AddressPool(pool) for pool in network.ipam.config if pool.subnet]
-        for address in _used_addresses(view, network.id, exclude):
-            for pool in self._pools:
-                pool.reserve(address)
-        newest = max(view.find(Task, "network", network.id), key=lambda task: task.created_at, default=None)
+        is_stored = partial(_is_address_used, view, network.id, exclude)
+        self._pools = [AddressPool(pool, is_stored) for pool in network.ipam.config if pool.subnet]
+        newest = next(view.latest(Task, "network", network.id), None)
         for text in _task_addresses(newest, network.id) if newest else ():
             for pool in self._pools:
                 pool.resume_after(address_to_int(text))
@@ -104,9 +111,6 @@ class AddressAllocator:
         for pool in forked._pools:
             pool.allocated = pool.allocated.copy()
         return forked
-
-    def status(self) -> NetworkStatus:
-        return network_status(self._pools)
 
     def allocate(self) -> list[str] | None:
         """Allocate one address per address family of the network. Return None if any family is exhausted."""
@@ -163,20 +167,34 @@ def _allocate_from_pools(pools: Iterable[AddressPool]) -> str | None:
     return next(filter(None, (pool.allocate() for pool in pools)), None)
 
 
-def _used_addresses(view: StoreView, network_id: str, exclude: str) -> Iterator[int]:
-    for service in view.find(Service, "network", network_id):
+def count_addresses(view: StoreView, network: Network) -> NetworkStatus:
+    """Count the used and free addresses. Unlike an allocation, this scans everything on the network."""
+    pools = [AddressPool(pool) for pool in network.ipam.config if pool.subnet]
+    for address in map(address_to_int, _used_addresses(view, network.id, "network", network.id)):
+        for pool in pools:
+            pool.reserve(address)
+    return network_status(pools)
+
+
+def _is_address_used(view: StoreView, network_id: str, exclude: str, address: str) -> bool:
+    return address in _used_addresses(view, network_id, "address", address, exclude)
+
+
+def _used_addresses(view: StoreView, network_id: str, index: str, key: str, exclude: str = "") -> Iterator[str]:
+    """Yield the addresses on the network that the objects under this index key hold."""
+    for service in view.find(Service, index, key):
         for vip in find_entries(service.endpoint.virtual_ips, BY_NETWORK_ID, network_id):
-            yield address_to_int(vip.addr)
-    for task in view.find(Task, "network", network_id):
+            yield vip.addr
+    for task in view.find(Task, index, key):
         if not task.status.state.terminal:
-            yield from map(address_to_int, _task_addresses(task, network_id))
-    for node in view.find(Node, "network", network_id):
+            yield from _task_addresses(task, network_id)
+    for node in view.find(Node, index, key):
         for guest in node.attached_containers:
             if guest.network_id == network_id and guest.container_id != exclude:
-                yield from map(address_to_int, guest.addresses)
+                yield from guest.addresses
         for attachment in node.attachments:
             if attachment.network_id == network_id:
-                yield from map(address_to_int, attachment.addresses)
+                yield from attachment.addresses
 
 
 def _task_addresses(task: Task, network_id: str) -> Iterable[str]:

@@ -1,14 +1,18 @@
 """Tests the size and place of the ingress network, its replacement, and the warnings about networks that are filling up."""
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from common.model import Node, Task
 from common.settings import DaemonSettings
+from manager.dispatcher.proxy_config import build_proxy_settings
 from manager.findings.advice import advice_findings
 from manager.findings.finding import Kind
+from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.scheduling.allocator.services import find_ingress_network
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 
@@ -126,3 +130,19 @@ async def test_stopped_services_move_to_a_new_ingress_network(
     }
     assert addresses == {f"10.255.224.{number}/19" for number in (2, 3, 4)}
     assert after.get("Ports") == before.get("Ports")
+
+
+async def test_objects_read_for_a_new_route_do_not_grow_with_the_cluster(manager: Api) -> None:
+    for number in range(20):
+        route = {"Host": f"site{number}.internal", "Port": 80}
+        spec = {"Name": f"site{number}", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}, "Web": [route]}
+        await manager.post("/services/create", spec)
+    await manager.settle()
+    view = manager.store.view()
+    ingress = find_ingress_network(view)
+    assert ingress is not None
+
+    spy = Mock(wraps=view)
+    assert AddressAllocator(spy, ingress).allocate() == ["10.255.224.43/19"]
+    assert build_proxy_settings(spy, lambda secret: secret)
+    assert sum(len(view.find(*call.args)) for call in spy.find.call_args_list) < 5
