@@ -10,8 +10,9 @@ import re
 # Labels of a mount. Only the first is also applied to the volume.
 PATH_KIND_LABEL = "shoal.project-path"
 FILES_IMAGE_LABEL = "shoal.project-files"  # the image with the files that the volume receives
+FILES_SUBPATH_LABEL = "shoal.project-files-subpath"  # where they are in that image, if it holds the whole project
 CONTENT_POLICY_LABEL = "shoal.project-content"
-DELIVERY_LABELS = (FILES_IMAGE_LABEL, CONTENT_POLICY_LABEL)
+DELIVERY_LABELS = (FILES_IMAGE_LABEL, FILES_SUBPATH_LABEL, CONTENT_POLICY_LABEL)
 
 # Values of PATH_KIND_LABEL. A config file pins its services to a node only after the application has changed it.
 DATA_PATH = "data"

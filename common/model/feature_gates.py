@@ -46,6 +46,7 @@ VARIABLE_REFERENCES = "variable references"  # an older manager would not update
 EMPTY_ENV_FILES = "empty env files"  # an older manager would ignore their import
 STACK_BUILDS = "stack builds"  # an older leader would ignore the user of a followed stack, and requests to poll
 FILE_GENERATIONS = "file generations"  # an older node would drop `Task.project_files`
+FILES_SUBPATHS = "files subpaths"  # an older node would deliver the whole project to the volume of one path
 REPOSITORY_REPORTS = "repository reports"  # an older node does not report which backups it hosts
 PEER_LIVENESS = "peer liveness"  # an older node would drop `Peer.is_down`
 PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on `NodeStatus.shutdown` nor clear it
@@ -80,6 +81,7 @@ SUPPORTED_FEATURES = [
     STACK_BUILDS,
     REPOSITORY_REPORTS,
     FILE_GENERATIONS,
+    FILES_SUBPATHS,
     PLANNED_SHUTDOWNS,
     MAINTENANCE,
     IMPORT_FENCES,

@@ -72,7 +72,6 @@ from manager.stacks.revisions import (
     with_kept_contents,
 )
 from manager.stacks.rollback import ROLLBACK_NOTE_PREFIX, describe_undone_rollback, find_directly_updated_services
-from manager.stacks.rollback_paths import include_later_volumes
 from manager.stacks.rollback_variables import RollbackVariables
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.serving import describe_serving
@@ -248,9 +247,7 @@ class StacksApi(Endpoints):
         def plan_revision(view: StoreView, stack: Stack, number: int) -> PlannedDeploy:
             revision = get_stack_revision(stack, number)
             variables = RollbackVariables(view, stack, revision, self._context.vault, author)
-            project, path_notes = include_later_volumes(variables.deployment.project, stack.current_revision.project)
-            deployment = replace(variables.deployment, project=project)
-            prepared = prepare_deployment(name, deployment)._replace(spared=untracked_services(view, stack))
+            prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
             live_specs = variables.find_live_specs() if to is None else {}
             note = f"{ROLLBACK_NOTE_PREFIX}{number}"
             planned = plan_deploy(
@@ -260,7 +257,6 @@ class StacksApi(Endpoints):
                 if isinstance(change, PutObject) and isinstance(service := change.object, Service):
                     current = view.get(Service, service.id)
                     check_image_restorable(view, service.spec, current.spec if current else ServiceSpec())
-            planned = planned._replace(plan=replace(planned.plan, notes=[*planned.plan.notes, *path_notes]))
             return with_following_note(view, variables.complete(planned), "rollback", "revert the change in Git")
 
         return await self._plan_or_apply(request, build)

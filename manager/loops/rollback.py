@@ -16,8 +16,8 @@ from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images
+from manager.scheduling.nested_volumes import with_nested_volumes
 from manager.state.dependencies import is_awaited_to_complete
-from manager.state.later_volumes import with_later_volumes
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.policy import is_exposed, serves_requests
 from manager.state.progress import with_progress, with_rollback
@@ -25,7 +25,6 @@ from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.slots import is_job, should_task_run
 from manager.state.specs import is_trying_rotated_values
 from manager.state.stable_version import (
-    has_current_version,
     has_working_task_of,
     is_unproven,
     rollback_spec,
@@ -114,12 +113,12 @@ class _RollbackPlanner:
         restored = admit_rollback(self._view, service, target if is_unproven(service) else rotated, identity)
         is_rejected = self._failure or self._service.canary_state or service.canary_state
         restored = with_restored_version(service, restored, can_be_undone=not is_rejected)
-        restored = self._keep_later_volumes(service, restored, identity)
+        restored = self._nest_volumes(restored, identity)
         keeps_values = False
         if rotated != target:
             with suppress(ShoalError):  # the stable version returns even if the newer values are not admitted
                 if is_unproven(service):
-                    rotated = with_later_volumes(self._view, rotated, restored.spec)
+                    rotated = with_nested_volumes(self._view, rotated)
                     attempt = admit_rollback(self._view, restored, rotated, identity)
                     restored = with_rollback_fallback(service, restored, attempt)
                 keeps_values = True
@@ -130,14 +129,10 @@ class _RollbackPlanner:
         status = status.with_message(cause.message, cause.reason, cause.task_id)
         return _Restoration(replace(restored, update_status=None if is_job(service) else status), keeps_values)
 
-    def _keep_later_volumes(self, service: Service, restored: Service, identity: Caller) -> Service:
-        """Keep data that has left the volume of `.` mounted, unless that would replace a task of the restored version."""
-        spec = with_later_volumes(self._view, restored.spec, service.spec)
+    def _nest_volumes(self, restored: Service, identity: Caller) -> Service:
+        """Mount the volumes that have left that of `.` since the restored version. This also replaces its remaining tasks."""
+        spec = with_nested_volumes(self._view, restored.spec)
         if spec == restored.spec:
-            return restored
-
-        live = filter(should_task_run, self._view.find(Task, "service", service.id))
-        if any(has_current_version(restored, task) for task in live):
             return restored
         try:
             return admit_rollback(self._view, restored, spec, identity)
@@ -180,7 +175,8 @@ class _RollbackPlanner:
 
     def _plan_return(self, other: Service, volume: str, image: str) -> _Restoration | None:
         """Return the rollback of a service that shares the volume, or None if it cannot return to `image`."""
-        previous = _mounted_image(other.previous_spec, volume)
+        target = with_nested_volumes(self._view, other.previous_spec) if other.previous_spec else None
+        previous = _mounted_image(target, volume)
         is_adding_mount = previous is None and other.fallback is not None  # its stable version needs no files
         if previous != image and not is_adding_mount:
             return None

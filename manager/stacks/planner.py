@@ -44,6 +44,7 @@ from manager.stacks.partial_deploy import (
 from manager.stacks.path_histories import with_path_histories
 from manager.stacks.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
 from manager.stacks.project_directories import keep_foreign_services, record_project_directory
+from manager.stacks.project_paths import nest_project_volumes
 from manager.stacks.removed_services import record_removed_services
 from manager.stacks.renames import with_rename_fallbacks
 from manager.stacks.reported_notes import record_reported_notes
@@ -100,6 +101,7 @@ def plan_deploy(
     prepared = keep_inactive_services(view, prepared)
     prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(services={**prepared.services, **live_specs})
+    prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
     name, deployment, translated, *_ = prepared
     skipped = find_migrations(restored, prepared.services) if restored else set()
     if keeps_release:

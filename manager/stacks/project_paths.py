@@ -12,6 +12,7 @@ from common.model.registry import repository_object_id
 from common.project_paths import (
     DATA_PATH,
     DELIVERY_LABELS,
+    FILES_SUBPATH_LABEL,
     PATH_KIND_LABEL,
     display_path,
     files_repository,
@@ -27,11 +28,13 @@ from common.projectfiles.deployed import (
     is_path_mount,
     service_mounts,
 )
+from manager.scheduling.nested_volumes import with_nested_volumes
 from manager.stacks.former_files import find_former_files
 from manager.stacks.former_mounts import find_former_mounts
 from manager.stacks.path_histories import find_path_histories
 from manager.stacks.plan import DeployRejected
 from manager.stacks.revisions import find_stack
+from manager.stacks.translate import PreparedDeployment
 from manager.state.path_files import find_current_mount
 from manager.state.progress_lookup import find_running_revision
 from manager.state.references import is_tag_needed
@@ -94,6 +97,15 @@ def check_project_volumes_kept(view: StoreView, name: str, project: Sections, se
             raise DeployRejected([ComposeError(f"services.{service}.volumes", message)])
 
 
+def nest_project_volumes(view: StoreView, prepared: PreparedDeployment, *, is_rollback: bool) -> PreparedDeployment:
+    """Complete the mounts of `.`. The store does not have the paths yet to which this deploy moves volumes."""
+    mounts = (mount for _, mount in service_mounts(prepared.deployment.project) if is_path_mount(mount))
+    moved = {f"{prepared.name}_{mount['source']}" for mount in mounts if MOVED_TO_KEY in mount}
+    stack_specs = prepared.services.values() if is_rollback else ()
+    services = {key: with_nested_volumes(view, spec, moved, stack_specs) for key, spec in prepared.services.items()}
+    return prepared._replace(services=services)
+
+
 def _with_running_files(view: StoreView, stack: Stack, project: Sections) -> Sections:
     """Return the mounts with the files that are in effect, which differ after an automatic rollback or a partial deploy."""
     project = copy.deepcopy(project)
@@ -106,6 +118,8 @@ def _with_running_files(view: StoreView, stack: Stack, project: Sections) -> Sec
         current = find_current_mount(view, stack, f"{stack.spec.name}_{mount['source']}")
         if current and current.volume_options:
             labels = current.volume_options.labels
+            if FILES_SUBPATH_LABEL in labels:  # a client would take the image of `.` for the path's own
+                labels = {PATH_KIND_LABEL: labels[PATH_KIND_LABEL]}
             mount["volume"]["labels"] = {
                 name: labels[name] for name in (PATH_KIND_LABEL, *DELIVERY_LABELS) if name in labels
             }

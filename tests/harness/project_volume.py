@@ -113,6 +113,10 @@ class ProjectVolume:
         self.deployed = generation
         self.start_task()
 
+    def deliver_to(self, nested: "ProjectVolume", subpath: str) -> None:
+        deliver_files(nested.root, self.deployed.image, self._deployed_root, AUTOMATIC, ROOT, subpath)
+        nested.deployed = DeployedContent()
+
     def start_task(self) -> None:
         image = self.deployed.image
         if self.is_read_only:

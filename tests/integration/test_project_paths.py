@@ -126,11 +126,12 @@ def test_files_travel_with_the_revision(project: Project):
 
 def test_new_path_inside_the_project_gets_a_volume_with_the_old_tasks_last_writes(project: Project):
     app = f"{IDLE}, volumes: ['.:/app'], pre_stop: [{{command: [sh, -c, 'mkdir -p /app/data; echo late >>/app/data/log']}}]"
-    project.write({"compose.yaml": f"services: {{app: {{{app}}}}}"})
+    project.write({"compose.yaml": f"services: {{app: {{{app}}}}}", "data/code": "1"})
     deploy(project)
 
     db = f"{IDLE}, volumes: ['./data:/data']"
     project.write({"compose.yaml": f"services: {{app: {{{app}, depends_on: [db]}}, db: {{{db}}}}}"})
+    project.write({"data/code": "2"})
     deploy(project)
     assert "path.data" in placed_volumes(project)
     assert project.exec("db", "cat /data/log; echo row >/data/row") == "late"
@@ -138,7 +139,7 @@ def test_new_path_inside_the_project_gets_a_volume_with_the_old_tasks_last_write
 
     project.shoal("stack", "rollback", "--to", "1", project.name)
     wait_until_settled(project)
-    assert project.exec("app", "cat /app/data/row") == "row"
+    assert project.exec("app", "cat /app/data/row /app/data/code") == "row\n1"
 
 
 def test_data_survives_deploys_from_any_checkout(project: Project):

@@ -22,6 +22,7 @@ from common.project_paths import (
     CONTENT_NAME,
     CONTENT_POLICY_LABEL,
     FILES_IMAGE_LABEL,
+    FILES_SUBPATH_LABEL,
     PATH_KIND_LABEL,
     is_files_image,
     is_root_volume,
@@ -89,6 +90,7 @@ class ProjectMountPreparer:
         for point in volumes:
             root_accounts = _accounts_at(point, accounts) if user.uid == ROOT.uid else None
             await self._prepare_volume(container, point, user if point.rw else ROOT, root_accounts)
+        await self._splitter.create_mount_points(container)
         for root in image_roots:
             point = container.record.image_mounts[root]
             async with self._mounted(root) as directory:
@@ -113,7 +115,7 @@ class ProjectMountPreparer:
             async with self._volumes.lock_volume(point.name):
                 volume = Path(self._volumes.get(point.name).mountpoint)
                 with translate_disk_full("the project's files"):
-                    await self._splitter.begin(point)
+                    await self._splitter.begin(point, container)
                     generation = self._generations.get(point.name)
                     if await asyncio.to_thread(_needs_delivery, volume, point, generation):
                         await self._synced_mounts.restore(point)
@@ -130,11 +132,12 @@ class ProjectMountPreparer:
     async def _deliver(self, container: Container, point: MountPoint, volume: Path, image: str, writer: Owner) -> None:
         root = container.record.delivery_root
         policy = point.labels.get(CONTENT_POLICY_LABEL, "")
+        subpath = point.labels.get(FILES_SUBPATH_LABEL, "")
         await self._images.remove_writable_layer(root)  # left by a crash
         await self._images.create_writable_layer(root, self._images.resolve(image), bare=True)
         try:
             image_root = await self._images.mount_rootfs(root)
-            plan = await asyncio.to_thread(deliver_files, volume, image, image_root, policy, writer)
+            plan = await asyncio.to_thread(deliver_files, volume, image, image_root, policy, writer, subpath)
         finally:
             await asyncio.shield(self._images.remove_writable_layer(root))
         if plan.conflicts:

@@ -25,6 +25,7 @@ from common.projectfiles.listing import (
 )
 from common.projectfiles.manifest import FilesManifest
 from common.projectfiles.merge import DeliveredFiles, MergePlan, plan_merge
+from common.projectfiles.subtree import select_entries, select_manifest
 from common.projectfiles.tracking import GitStatus
 from worker.runtime.syscalls import lstat_without_symlinks, open_directory, open_regular_file_in_root, syncfs
 from worker.volumes.project_index import list_image
@@ -64,12 +65,15 @@ def is_delivered(volume: Path, image: str) -> bool:
     return record.is_complete and record.image == image
 
 
-def deliver_files(volume: Path, image: str, image_root: Path, policy: str, writer: Owner) -> MergePlan:
+def deliver_files(
+    volume: Path, image: str, image_root: Path, policy: str, writer: Owner, subpath: str = ""
+) -> MergePlan:
     """Apply the files of `image`, which is mounted at `image_root`, except for those in conflict. Return the plan.
 
-    `writer` is the container's user, or ROOT for a read-only mount.
+    `writer` is the container's user, or ROOT for a read-only mount. `subpath` selects a part of the image.
     """
     project = list_image(image_root)
+    manifest = read_manifest(image_root)
     with open_directory(volume) as root, open_directory(image_root) as source:
         _clear_staging(root)
         record = read_record(root)
@@ -77,7 +81,28 @@ def deliver_files(volume: Path, image: str, image_root: Path, policy: str, write
         if policy in (DATA, SEED) and not is_resumed and any(list_nonempty_files(root)):
             write_record(root, record._replace(image=image, is_complete=True))
             return MergePlan()
-        return _Delivery(root, source, project, read_manifest(image_root), policy, writer).run(image, record)
+        if not subpath:
+            return _Delivery(root, source, project, manifest, policy, writer).run(image, record)
+
+        top = f"{CONTENT_NAME}/{subpath}"
+        manifest = select_manifest(manifest, subpath)
+        if top in project and project[top].kind != SYMLINK:
+            return _Delivery(root, source, select_entries(project, top), manifest, policy, writer, top).run(
+                image, record
+            )
+        return _withdraw_files(root, image, manifest, record)
+
+
+def _withdraw_files(root: int, image: str, manifest: FilesManifest, record: DeliveryRecord) -> MergePlan:
+    """Remove the delivered, unchanged files that `manifest` does not keep. The path itself stays, because it is mounted."""
+    if not ProjectTree(root).is_directory(CONTENT_NAME):
+        write_record(root, record._replace(image=image, is_complete=True))
+        return MergePlan()
+
+    # An unchanged entry is not written, so nothing is read from the source.
+    written = record.files.written
+    project = {name: entry for name, entry in written.items() if name == CONTENT_NAME and entry.kind == DIRECTORY}
+    return _Delivery(root, root, project, manifest, "", ROOT).run(image, record)
 
 
 def deliver_no_files(volume: Path, *, is_rollback: bool) -> None:
@@ -89,11 +114,7 @@ def deliver_no_files(volume: Path, *, is_rollback: bool) -> None:
         record = read_record(root)
         written = record.files.written
         if is_rollback and ProjectTree(root).is_directory(CONTENT_NAME):
-            # An unchanged entry is not written, so nothing is read from the source.
-            project = {
-                name: entry for name, entry in written.items() if name == CONTENT_NAME and entry.kind == DIRECTORY
-            }
-            _Delivery(root, root, project, FilesManifest(kept=record.retained), "", ROOT).run("", record)
+            _withdraw_files(root, "", FilesManifest(kept=record.retained), record)
         else:
             retained = [encode_name(name) for name, entry in written.items() if entry.kind != DIRECTORY]
             write_record(root, record._replace(image="", is_complete=True, retained=retained))
@@ -101,8 +122,16 @@ def deliver_no_files(volume: Path, *, is_rollback: bool) -> None:
 
 class _Delivery:
     def __init__(
-        self, root: int, source: int, project: Listing, manifest: FilesManifest, policy: str, writer: Owner
+        self,
+        root: int,
+        source: int,
+        project: Listing,
+        manifest: FilesManifest,
+        policy: str,
+        writer: Owner,
+        top: str = CONTENT_NAME,
     ) -> None:
+        self._top = top  # the name of the volume's content in the image
         self._root = root
         self._source = source
         self._project = project
@@ -139,7 +168,7 @@ class _Delivery:
         writes = {name: self._project[name] for name in plan.writes}
         try:
             for number, (name, entry) in enumerate(writes.items()):
-                _stage_file(self._source, name, entry, staging, str(number))
+                _stage_file(self._source, self._name_in_image(name), entry, staging, str(number))
             syncfs(self._root)
             write_journal(self._root, image, writes, plan.removals, plan.added)
         except OSError:
@@ -194,8 +223,11 @@ class _Delivery:
         return inherited if original.gid == self._checkout_owner.gid else Owner(inherited.uid, original.gid)
 
     def _owner_in_image(self, name: str) -> Owner:
-        status = lstat_without_symlinks(self._source, name)
+        status = lstat_without_symlinks(self._source, self._name_in_image(name))
         return Owner(status.st_uid, status.st_gid)
+
+    def _name_in_image(self, name: str) -> str:
+        return self._top + name.removeprefix(CONTENT_NAME)
 
 
 def prepare_mount_source(volume: Path, subpath: str, writer: Owner) -> None:

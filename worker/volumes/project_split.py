@@ -1,8 +1,8 @@
 """Copies a path's files from the volume of `.` to the path's own new volume (common/projectfiles/project_root.py).
 
 The client has seen no application data there, but old tasks keep running during a build and a rolling update. Their changes are therefore
-copied whenever a task starts or stops. The originals stay for a rollback, and a file that changed in the new volume is never replaced.
-All functions block, and raise OSError.
+copied whenever a task starts or stops. The originals stay. A file that changed in the new volume is never replaced:
+the other version goes to CONFLICTS_NAME. All functions block, and raise OSError.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ import errno
 import os
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
 import msgspec
 
-from common.project_paths import CONTENT_NAME
+from common.project_paths import CONTENT_NAME, path_below
 from common.projectfiles.listing import (
     SQLITE_JOURNAL_SUFFIXES,
     ancestors,
@@ -30,10 +30,13 @@ from common.projectfiles.listing import (
 from common.projectfiles.merge import DeliveredFiles
 from common.projectfiles.tracking import GitStatus
 from worker.runtime.syscalls import open_directory, open_regular_file_in_root, syncfs
+from worker.volumes.project_content import ROOT, prepare_mount_source
 from worker.volumes.project_record import create_file, read_record, write_json, write_record
 from worker.volumes.project_tree import ProjectTree, find_status, open_parent, read_json
 
 SPLITS_NAME = "splits.json"  # next to the content of the volume of `.`, so that a restore keeps both consistent
+CONFLICTS_NAME = f"{CONTENT_NAME}/.shoal-conflicts"
+_SKIPPED_NAMES = ("__pycache__", os.path.basename(CONFLICTS_NAME))
 _STAGED_NAME = "split.new"
 _JOURNAL_SUFFIXES = (*SQLITE_JOURNAL_SUFFIXES, ".wal")  # the last one is DuckDB's
 
@@ -41,11 +44,16 @@ FileStamp = tuple[int, int]  # size and modification time, which a copy preserve
 
 
 class PathSplit(msgspec.Struct, frozen=True):
-    """Describes a path that has its own volume. `copied` has the application's files as they were copied, by encoded name."""
+    """Describes a path that has its own volume. `copied` has the application's files as they were copied, by encoded name.
+
+    `set_aside` has the same for their copies in CONFLICTS_NAME.
+    """
 
     path: str
     needs_delivered_files: bool = False
     copied: dict[str, FileStamp] = {}
+    set_aside: dict[str, FileStamp] = {}
+    is_moved: bool = False  # the volume has another path now, so new files at `path` do not belong to it
 
 
 class PathSplits(msgspec.Struct, frozen=True):
@@ -59,16 +67,38 @@ def read_splits(root_volume: Path) -> dict[str, PathSplit]:
         return (read_json(root, SPLITS_NAME, PathSplits) or PathSplits()).by_volume
 
 
-def begin_split(root_volume: Path, volume: Path, name: str, split: PathSplit) -> None:
-    """Record the split if the volume is new and that of `.` is not. Call this before the first delivery."""
-    if os.path.lexists(root_volume / CONTENT_NAME) and not os.path.lexists(volume / CONTENT_NAME):
+def begin_split(root_volume: Path, volume: Path, name: str, split: PathSplit, nested_at: Collection[str] = ()) -> None:
+    """Record the split if the volume is new, or first covers its path, as it does after starting on another node.
+
+    `nested_at` lists the paths that it covers in the starting container. Call this before the first delivery.
+    """
+    if not os.path.lexists(root_volume / CONTENT_NAME):
+        return
+    if not os.path.lexists(volume / CONTENT_NAME):
         _write_split(root_volume, name, split)
+        return
+
+    recorded = read_splits(root_volume).get(name)
+    is_moved = split.path not in nested_at
+    if nested_at and (recorded is None or (is_moved and not recorded.is_moved)):
+        _write_split(root_volume, name, PathSplit(split.path, is_moved=is_moved))
+
+
+def create_mount_point(root_volume: Path, volume: Path, path: str) -> None:
+    """Ignore errors: the runtime reports a mount point that is missing."""
+    name = f"{CONTENT_NAME}/{path}"
+    with suppress(OSError), open_directory(root_volume) as root, open_directory(volume) as nested:
+        is_file = _is_regular_file(nested, CONTENT_NAME)
+        prepare_mount_source(root_volume, parent_name(name) if is_file else name, ROOT)
+        if not find_status(root, name):
+            with open_parent(root, name) as (parent, base):
+                os.close(create_file(parent, base))
 
 
 def copy_split_files(root_volume: Path, volume: Path, name: str) -> list[str]:
     """Apply the changes since the last call. Return the names of the files that have changed in both volumes."""
     split = read_splits(root_volume).get(name)
-    if split is None:
+    if split is None or split.is_moved:
         return []
 
     with open_directory(root_volume) as source, open_directory(volume) as target:
@@ -114,6 +144,7 @@ class _SplitCopier:
         self._split = split
         self._statuses = dict(self._walk_source())
         self._copied = {decode_name(name): stamp for name, stamp in split.copied.items()}
+        self._set_aside = dict(split.set_aside)
         self.conflicts: list[str] = []
 
     def run(self) -> PathSplit:
@@ -124,7 +155,27 @@ class _SplitCopier:
         if self._split.needs_delivered_files:
             self._copy_delivered_files(sorted(filter(self._is_left_behind, files.keys() - written.keys())))
             self._copy_application_directories()
-        return PathSplit(self._split.path, copied={encode_name(name): stamp for name, stamp in self._copied.items()})
+
+        self._set_aside_conflicts(files)
+        copied = {encode_name(name): stamp for name, stamp in self._copied.items()}
+        return PathSplit(self._split.path, copied=copied, set_aside=self._set_aside)
+
+    def _set_aside_conflicts(self, files: dict[str, FileStamp]) -> None:
+        """Copy each version once, so that one that the user has deleted does not return."""
+        conflicts = set(self.conflicts)
+        self._statuses |= {_conflict_name(name): status for name, status in self._statuses.items()}
+        for name, stamp in files.items():
+            if _without_journal_suffix(name) not in conflicts or self._set_aside.get(encode_name(name)) == stamp:
+                continue
+            aside = _conflict_name(name)
+            if self._can_create(aside) or _is_regular_file(self._target.root, aside):
+                self._copy_file(aside)
+                self._set_aside[encode_name(name)] = stamp
+
+        for name in map(decode_name, self._split.set_aside):
+            if name not in files and name.endswith(_JOURNAL_SUFFIXES):  # an outdated journal would corrupt its database
+                _remove_file(self._target.root, _conflict_name(name))
+                del self._set_aside[encode_name(name)]
 
     def _copy_delivered_files(self, names: list[str]) -> None:
         """Record the untracked ones as delivered, so that the checkout that has them can still update them."""
@@ -260,10 +311,15 @@ class _SplitCopier:
             yield name, status
             if stat.S_ISDIR(status.st_mode):
                 children = map(os.path.basename, self._source.tree.children(self._source_name(name)))
-                pending += (f"{name}/{child}" for child in children if child != "__pycache__")
+                pending += (f"{name}/{child}" for child in children if child not in _SKIPPED_NAMES)
 
     def _source_name(self, name: str) -> str:
-        return f"{CONTENT_NAME}/{self._split.path}{name.removeprefix(CONTENT_NAME)}"
+        top = CONTENT_NAME if path_below(CONFLICTS_NAME, name) is None else CONFLICTS_NAME
+        return f"{CONTENT_NAME}/{self._split.path}{name.removeprefix(top)}"
+
+
+def _conflict_name(name: str) -> str:
+    return CONFLICTS_NAME + name.removeprefix(CONTENT_NAME)
 
 
 def _is_file(name: str, status: os.stat_result) -> bool:

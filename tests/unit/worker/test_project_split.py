@@ -1,5 +1,6 @@
 """Tests that a path takes its files along when it leaves the volume of the whole project."""
 
+import shutil
 import sqlite3
 from contextlib import closing
 
@@ -7,12 +8,13 @@ import pytest
 
 from common.projectfiles.listing import EMPTY_DIRECTORY
 from common.projectfiles.usage import DELIVERED, is_unwritten
-from tests.harness.project_volume import ProjectVolume, write_files
+from tests.harness.project_volume import ProjectVolume, read_files, write_files
 from worker.volumes import project_content, project_split
 from worker.volumes.project_split import PathSplit, begin_split, copy_split_files
 from worker.volumes.project_usage import inspect_usage
 
 NAME = "shop_path.data"
+ASIDE = ".shoal-conflicts"
 
 
 @pytest.fixture
@@ -61,8 +63,54 @@ def test_a_file_that_changed_in_both_volumes_keeps_both_versions(root, data):
     write_files(data.content, {"db": "newer"})
     write_files(root.content, {"data/db": "old", "data/db-wal": "old", "data/upload": "late"})
     assert start_task(root, data) == ["content/db"]
-    assert data.files() == {"db": "newer", "upload": "late"}
+    assert data.files() == {"db": "newer", "upload": "late", f"{ASIDE}/db": "old", f"{ASIDE}/db-wal": "old"}
     assert root.files()["data/db"] == "old"
+
+    (root.content / "data/db-wal").unlink()
+    write_files(root.content, {"data/db": "closed"})
+    start_task(root, data)
+    assert read_files(data.content / ASIDE) == {"db": "closed"}
+
+    shutil.rmtree(data.content / ASIDE)
+    start_task(root, data)
+    assert data.files() == {"db": "newer", "upload": "late"}
+
+
+def test_a_volume_from_another_node_receives_the_files_that_it_covers(root, data):
+    data.deploy({})
+    write_files(root.content, {"data/upload": "late"})
+    begin_split(root.root, data.root, NAME, PathSplit("data"), ["data"])
+    copy_split_files(root.root, data.root, NAME)
+    assert data.files() == {"upload": "late"}
+
+
+@pytest.mark.parametrize("earlier", [{}, {"code": "1", "lib/deleted": "1"}])
+def test_a_rollback_restores_a_paths_files_from_the_whole_project_and_keeps_its_data(root, data, earlier):
+    root.deploy({"main": "1", "database": "1"} | {f"data/{name}": text for name, text in earlier.items()})
+    start_task(root, data, {"code": "2", "added": "2"})
+    write_files(data.content, {"upload": "new"})
+    root.deliver_to(data, "data")
+    assert data.files() == {**earlier, "upload": "new"}
+
+    data.deploy(earlier)
+    redeployed = data.deployed
+    data.deploy({"code": "3"})
+    assert data.files() == {"code": "3", "upload": "new"}
+    assert bool(redeployed.image) == bool(earlier)
+
+
+def test_a_moved_volume_receives_nothing_from_its_old_path(root, data):
+    start_task(root, data)
+    begin_split(root.root, data.root, NAME, PathSplit("data"), ["var/data"])
+    write_files(root.content, {"data/unrelated": "1"})
+    start_task(root, data)
+    assert data.files() == {}
+
+
+def test_a_missing_mount_point_is_created(root, data):
+    data.deploy({})
+    project_split.create_mount_point(root.root, data.root, "var/data")
+    assert (root.content / "var/data").is_dir()
 
 
 @pytest.mark.parametrize("tracked", [{}, {"config": "1"}])
@@ -144,7 +192,8 @@ def test_a_database_never_gets_the_journal_of_another_version(root, data, old, n
     write_files(data.content, {new: "newer"})
     write_files(root.content, {f"data/{old}": "old", "data/db2": "unrelated"})
     assert start_task(root, data) == ["content/db"]
-    assert data.files() == {"db": "1", new: "newer", "db2": "unrelated"}
+    aside = {f"{ASIDE}/db": "1", f"{ASIDE}/{old}": "old"}
+    assert data.files() == {"db": "1", new: "newer", "db2": "unrelated", **aside}
 
 
 def test_a_new_task_keeps_writing_to_its_open_file(root, data):

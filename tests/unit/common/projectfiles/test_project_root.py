@@ -4,7 +4,6 @@ import pytest
 
 from common.projectfiles.deployed import DeployedPaths, data_mounts
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, USAGE_FIELD, WRITTEN
-from manager.stacks.rollback_paths import include_later_volumes
 from tests.harness.path_plans import after, checkout, mounts_of, plan, sent
 
 APP = {"app": [".:/app"]}
@@ -73,17 +72,6 @@ def test_a_path_is_shared_with_a_deployed_service_of_an_inactive_profile(tmp_pat
 def test_a_partial_deploy_accepts_the_settings_of_a_new_path(tmp_path, deployed):
     checkout(tmp_path, APP | DB, extra="x-shoal: {paths: {./data: {copies: 1}}}")
     assert mounts_of(plan(tmp_path, deployed, ["db"], check=reporting(TRACKED)), "db") == OWN
-
-
-def test_a_rollback_keeps_later_data_mounted_but_not_later_code(tmp_path, deployed):
-    checkout(tmp_path, APP | DB | {"jobs": ["./src:/src"]}, {"src/main": "2"})
-    current = plan(tmp_path, deployed, check=reporting(TRACKED))
-    project, (note,) = include_later_volumes(deployed.project, current.project)
-    assert mounts_of(current._replace(project=project), "app") == {
-        "/app": "path. content",
-        "/app/data": "path.data content",
-    }
-    assert note.startswith("./src returns")
 
 
 def test_a_path_can_move_inside_the_mounted_project(tmp_path):
