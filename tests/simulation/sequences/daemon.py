@@ -2,12 +2,15 @@
 
 import asyncio
 import io
+import posixpath
 import tarfile
 
 from aiohttp import web
 
 from common.api import http
 from common.model.volume_restore import STOPPING, VolumeRestore
+from common.project_paths import CONTENT_NAME
+from common.projectfiles.usage import TRACKED, USAGE_FIELD, WRITTEN
 from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
 from manager.api.routes import routes
 from manager.api.server import create_local_app
@@ -16,6 +19,7 @@ from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.stacks.volume_restore import begin_restore
 from tests.simulation.sequences.builder import SimulatedBuilder
+from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.docker import SimulatedDocker
 from tests.simulation.sequences.world import NODES, VAULT, World
 
@@ -107,7 +111,7 @@ class SimulatedDaemon:
             web.get("/containers/json", _respond_with([])),
             web.get("/containers/{id}/json", _respond_with({"State": {}})),
             web.post("/shoal/v1/stacks/{name}/files", self._store_files),
-            web.post("/shoal/v1/stacks/{name}/files/check", _respond_with({})),
+            web.post("/shoal/v1/stacks/{name}/files/check", self._check_files),
             web.get(FIND_DIRECTORIES_PATH, _respond_with({})),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
@@ -124,6 +128,16 @@ class SimulatedDaemon:
         with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
             self._world.uploaded_files[request.query["tag"]] = archive.extractfile("content/release").read().decode()
         return web.Response(status=201)
+
+    async def _check_files(self, request: web.Request) -> web.Response:
+        """Stand in for worker/volumes/project_usage.py. Only the rows of data_files.py are paths."""
+        body = await request.json()
+        volume = self._world.volumes.get(body.get("Volume"))
+        if request.match_info["name"] != DATA_STACK or USAGE_FIELD not in body or volume is None:
+            return http.json_response({})
+        directory = posixpath.join(CONTENT_NAME, body[USAGE_FIELD], "")
+        is_written = any(row.startswith(directory) for row in volume.read_rows(volume.placement.primary))
+        return http.json_response({"Usage": WRITTEN if is_written else TRACKED})
 
     async def _back_up(self, request: web.Request) -> web.Response:
         volume = self._world.volumes[(await request.json())["Volume"]]

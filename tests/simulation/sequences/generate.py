@@ -96,7 +96,32 @@ def count_steps(steps: list[str]) -> int:
 
 
 def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[str]:
+    if is_virtual and seed % 19 in (13, 16):
+        return generate_data_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
+
+
+def generate_data_steps(seed: int, length: int) -> list[str]:
+    """Return steps of data_steps.py, whose anonymous volumes cannot follow a drain."""
+    random = Random(seed)
+    steps = ["data-up"]
+    while len(steps) < length:
+        storage = random.choice(("volume", "volume", "plain", "none"))
+        mode = random.choice(("unused", "unused", "written", "broken"))
+        weights = {
+            "data-up": 1,
+            "rename-path": 2,
+            "drop-move": 1,
+            "reuse-path": 1,
+            f"new-path {random.choice(('uploads', 'src'))} {mode}": 2,
+            f"set-storage {random.choice(('store', 'cache'))} {storage}": 3,
+            f"data-rollback {random.randrange(10)}": 4,
+            f"data-down {storage}": 1,
+            "second-stack": 0.5,
+            f"shutdown {random.randrange(3)} 25": 0.5,
+        }
+        steps += random.choices([*weights], [*weights.values()])
+    return steps
 
 
 class _Generator:

@@ -8,6 +8,8 @@ from common.model import Node, VolumePlacement
 from tests.harness.shrink import shrink
 from tests.simulation.sequences.build_steps import BuildSteps
 from tests.simulation.sequences.checkout_steps import CheckoutSteps
+from tests.simulation.sequences.data_project import DATA_STACK
+from tests.simulation.sequences.data_steps import DataSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
 from tests.simulation.sequences.editor_steps import EditorSteps
 from tests.simulation.sequences.import_steps import ImportSteps
@@ -18,7 +20,7 @@ from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.user import StackUser
-from tests.simulation.sequences.virtual import virtual_cluster
+from tests.simulation.sequences.virtual import VirtualCluster, virtual_cluster
 from tests.simulation.sequences.watch_steps import WatchSteps
 
 STEP_GROUPS = (
@@ -45,13 +47,20 @@ class SequenceRunner:
         self._log = log
         self._users = [StackUser(target, stack, directory / stack, log) for stack in STACKS]  # the first is selected
         self._drained = ""
+        self._data_steps = (
+            DataSteps(target, directory / DATA_STACK, log) if isinstance(target, VirtualCluster) else None
+        )
 
     def run_step(self, step: str) -> None:
         self._log(step)
         name, *arguments = step.split()
         method = f"do_{name.replace('-', '_')}"
         groups = [group(self._target, self._users[0]) for group in STEP_GROUPS]
-        [action] = [getattr(owner, method) for owner in (self, self._users[0], *groups) if hasattr(owner, method)]
+        [action] = [
+            getattr(owner, method)
+            for owner in (self, self._users[0], self._data_steps, *groups)
+            if hasattr(owner, method)
+        ]
         if name in ("edit", "switch"):
             action(*arguments)
             return

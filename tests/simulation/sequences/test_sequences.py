@@ -16,6 +16,10 @@ NEXT = "edit release next"
 FAILED_MIGRATION = f"{NEXT}; edit fault migrate-crash; up"
 DRAIN_ALL = "drain 0; wait 35; drain 1; wait 35; drain 2; wait 35"
 SEQUENCES = {
+    "rollbacks after new paths": "new-path src broken; data-rollback 0; new-path uploads written",
+    "renamed and reused path": "rename-path; drop-move; reuse-path; data-rollback 0",
+    "restored image volume": "data-up; set-storage cache none; data-rollback 0",
+    "second stack, and down with a dropped volume": "second-stack; data-down plain",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
     "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
     "start without a removed dependency": "up; edit migrate none; edit fault web-crash; up; stop all; start all",
@@ -232,6 +236,21 @@ SEQUENCES = {
     "moves": "up; interrupt KILL 1 move 1; crash db; drain 0; crash db; drain 1; crash db; move 0",
 }
 INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
+    "rollback mounts no later volume": (
+        "written-data-is-visible",
+        "rollbacks after new paths",
+        ("manager.stacks.project_paths.with_nested_volumes", lambda view, spec, *_: spec),
+    ),
+    "restored service inherits nothing": (
+        "written-data-is-visible",
+        "restored image volume",
+        ("manager.stacks.services.find_former_services", lambda *_: []),
+    ),
+    "second data store starts": (
+        "second-data-store-is-refused",
+        "second stack, and down with a dropped volume",
+        ("manager.stacks.planner.check_no_second_data_store", lambda *_: None),
+    ),
     "VIP holds nothing": (
         "clients-wait",
         "site behind a proxy",

@@ -219,7 +219,7 @@ class World(Simulation):
         )
 
     def _observe_container(self, container: Container, *, stops_first: bool) -> None:
-        outage = self._outages[container.stack]
+        outage = self._outages.get(container.stack, Outage())  # that of data_project.py has no site
         outage.has_fault |= bool(container.fault)
         if container.role == "web" and (stops_first or container.volume):
             outage.may_stop_first = True
