@@ -605,6 +605,21 @@ async def test_slow_registry_is_skipped_briefly_except_the_cluster_registry(
         assert (await client.describe(reference, RegistryCredentials()))["Descriptor"]["digest"] == descriptor["digest"]
 
 
+async def test_slow_registry_that_responds_still_pins_a_tag(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with registry_and_client() as (registry, store, client):
+        registry.image("1", [])
+        await pull(registry, store, client)
+        moved = registry.image("1", [random_layer("a")])
+        loop = asyncio.get_running_loop()
+        read_clock = loop.time
+        registry.faults.append(lambda *_: monkeypatch.setattr(loop, "time", lambda: read_clock() + 4))
+
+        description = await client.describe(parse_reference(f"{registry.host}/app:1"), RegistryCredentials())
+
+        assert loop.time != read_clock, "the registry did not delay a response"
+        assert description["Descriptor"]["digest"] == moved["digest"]
+
+
 async def test_search_queries_the_registry_named_in_the_term() -> None:
     async with registry_and_client() as (registry, _, client):
         rows = await client.search(f"{registry.host}/web", RegistryCredentials(), QueryFilters(), 0)

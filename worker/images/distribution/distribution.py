@@ -27,7 +27,8 @@ from worker.images.distribution.transport import RegistryTransport
 from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.store import LocalImageStore
 
-_DESCRIBE_TIMEOUT = 3.0  # seconds; applies only to optional queries
+_DESCRIBE_TIMEOUT = 3.0  # seconds; for an optional query to reach the registry
+_REACHED_QUERY_TIMEOUT = 15.0  # seconds for the rest of that query, which can take many requests
 _UNRESPONSIVE_BACKOFF = 3.0, 30.0  # initial and maximum seconds to skip an unresponsive registry
 
 T = TypeVar("T")
@@ -159,9 +160,14 @@ class RegistryOperations:
         until, backoff = self._unresponsive.get(domain) or (0.0, Backoff(*_UNRESPONSIVE_BACKOFF))
         if time.monotonic() < until:
             raise Unavailable(f"registry {domain} recently failed to respond: try again later")
+
+        async def query_reached_registry(repository: RegistryRepositoryClient) -> T:
+            deadline.reschedule(asyncio.get_running_loop().time() + _REACHED_QUERY_TIMEOUT)
+            return await query(repository)
+
         try:
-            async with asyncio.timeout(_DESCRIBE_TIMEOUT):
-                result = await self._run_query(reference, credentials, query)
+            async with asyncio.timeout(_DESCRIBE_TIMEOUT) as deadline:
+                result = await self._run_query(reference, credentials, query_reached_registry)
         except (TimeoutError, Unavailable) as error:
             self._unresponsive[domain] = time.monotonic() + backoff.next_delay(), backoff
             raise Unavailable(str(error) or f"request to registry {domain} timed out") from None
