@@ -9,7 +9,7 @@ import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from common.model.container import ContainerConfig
 from common.settings import DaemonSettings
 from tests.harness.release import install_release
 from tests.harness.wait import eventually, until
+from worker.agent.shutdown import HostShutdown
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import ContainerState, MountPoint
 from worker.engine.lifecycle import execs, freezer, stopping
@@ -206,6 +207,28 @@ async def test_stop_before_the_deadline_is_graceful(node: Node) -> None:
     node.start_daemon()
     await stopping.signal_container(node.deps, node.container, signal.SIGTERM)
     await eventually(lambda: "saved" in node.output.read_text(), "the task has saved its data")
+
+
+async def test_shutdown_stops_a_writer_without_waiting_for_the_managers(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def stop_for_shutdown(_) -> None:
+        await stopping.signal_container(node.deps, node.container, signal.SIGTERM)
+
+    async def wait_for_evacuation(**_) -> None:
+        node.suspend()
+        await eventually(lambda: "saved" in node.output.read_text(), "the task has saved its data")
+
+    monkeypatch.setattr(f"{HostShutdown.__module__}.is_host_shutting_down", lambda: True)
+    shutdown = HostShutdown(
+        containers=Mock(list=lambda: [node.container], stop_for_shutdown=stop_for_shutdown),
+        quiescer=Mock(),
+        replicator=Mock(replicated_volume_names=list),
+        reporter=AsyncMock(wait_for_evacuation=wait_for_evacuation),
+        drain_task=AsyncMock(),
+        health=AsyncMock(report_shutdown=Mock()),
+    )
+    await shutdown.run_if_host_is_stopping(Mock(), Mock())
 
 
 async def test_stop_past_the_deadline_kills_and_reports_it(node: Node) -> None:

@@ -110,12 +110,16 @@ def test_isolated_primary_pauses_its_writer_until_the_partition_heals(lab_cluste
     lab_cluster.cut(primary.name, "all")
     lab_cluster.cluster.until(lambda: is_suspended(primary), "the writer is paused")
     last = written_lines(primary)[-1]
+    primary.kill_daemon()
+    primary.start()
+    lab_cluster.cluster.until(lambda: service_containers(primary, "shop_db"), "the daemon has restarted")
     lab_cluster.cluster.until(lambda: seconds_since_boot() > last[0] + 2, "twenty more writes are due")
     assert written_lines(primary)[-1] == last
 
     lab_cluster.heal()
     lab_cluster.cluster.until(lambda: written_lines(primary)[-1] != last, "writes resume", timeout=120)
     lab_cluster.cluster.until(lambda: not suspended_bundles(primary), "the writer is no longer marked as suspended")
+    assert written_lines(primary)[-1][1] == last[1], "the task was not replaced"
 
 
 def test_manual_failover_keeps_the_writes_of_the_unfenced_primary(lab_cluster: ClusterLab, tmp_path: Path) -> None:

@@ -256,6 +256,8 @@ class Worker(Host):
             and self.clock() - self.lease_clock.last_acked_heartbeat > volume_lease_duration([self.placement]) / 4
         ):
             self._request_leases()
+        if self.promises.discard_expired_promises():
+            self.promises._save()
         self._step_writer()
 
     def _step_writer(self) -> None:

@@ -20,11 +20,13 @@ from datetime import datetime
 import structlog
 
 from common.aio.supervise import describe_failure
+from common.aio.timeouts import wait_event
 from common.errors import ShoalError
 from worker.agent.node_health import NodeHealthMonitor
 from worker.agent.shutdown_reporter import ShutdownReporter
 from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager
+from worker.engine.lifecycle.freezer import is_suspended_past_deadline
 from worker.engine.lifecycle.stopping import is_host_shutting_down
 from worker.storage.replication.quiesce import VolumeQuiescer
 from worker.storage.replication.replicator import VolumeReplicator
@@ -33,6 +35,7 @@ SYNC_DEADLINE = 600.0  # seconds from the start of the shutdown
 TASK_DRAIN_TIMEOUT = 30.0  # seconds for requests in progress and pre_stop hooks
 SYNC_ATTEMPTS = 3
 _RETRY_DELAY = 1.0  # seconds
+_SUSPENSION_POLL_INTERVAL = 0.5  # seconds
 
 log = structlog.get_logger()
 
@@ -55,8 +58,10 @@ class HostShutdown:
         self.health.report_shutdown()
         sync_deadline = asyncio.get_running_loop().time() + SYNC_DEADLINE
         backups.cancel()
+        drained = asyncio.Event()
         async with asyncio.TaskGroup() as group:
             try:
+                early_stops = group.create_task(self._stop_suspended_writers(drained), name="suspended writers")
                 notice = group.create_task(self.health.wait_for_load_balancers(), name="load balancer notice")
                 await self.reporter.wait_for_evacuation(can_stop=notice.done)
                 reports = group.create_task(self.reporter.repeat_unconfirmed_report(), name="shutdown reports")
@@ -65,6 +70,8 @@ class HostShutdown:
                 self.containers.block_starts()
                 self.replicator.stop_periodic_syncs()
                 await self._drain_tasks()
+                drained.set()
+                await early_stops
                 engine.cancel()
 
                 if names := self.replicator.replicated_volume_names():
@@ -75,6 +82,13 @@ class HostShutdown:
                 await self.containers.stop_for_shutdown(self.containers.list())
             reports.cancel()
         await self.reporter.report_saved_data()
+
+    async def _stop_suspended_writers(self, until: asyncio.Event) -> None:
+        """Stop the writers that fencing suspends, because they can save their data only until their lease expires."""
+        while not await wait_event(_SUSPENSION_POLL_INTERVAL, until):
+            suspended = [container for container in self.containers.list() if container.suspended]
+            if writers := [container for container in suspended if not is_suspended_past_deadline(container)]:
+                await self.containers.stop_for_shutdown(writers)
 
     async def _drain_tasks(self) -> None:
         try:

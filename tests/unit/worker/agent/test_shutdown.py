@@ -23,7 +23,7 @@ class FakeNode:
     """Stands in for the engine, the replicator and the session of a node that runs a database and a VPN."""
 
     def __init__(self) -> None:
-        self.running = {name: SimpleNamespace(id=name) for name in ("db", "vpn")}
+        self.running = {name: SimpleNamespace(id=name, suspended=False) for name in ("db", "vpn")}
         self.running_at_sync: list[set[str]] = []
         self.reports: list[wire.ShutdownReport] = []
         self.is_replica_up = True
