@@ -27,6 +27,7 @@ from manager.context import Context
 from manager.loops.reaper import service_removal_changes
 from manager.loops.rollback import roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
+from manager.stacks.rerun import retry_with_new_credentials
 from manager.stacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.rotated_values import describe_restored_values
 from manager.state import cluster_credentials
@@ -110,7 +111,7 @@ class ServicesApi(Endpoints):
             )
             updated, related = admit_update_request(view, service, body, request, version, self._context.vault)
             updated = replace(updated, credentials=auth, previous_credentials=old_auth)
-            changes = [*related, PutObject(updated)]
+            changes = [*related, PutObject(updated), *retry_with_new_credentials(view, service, updated)]
             notes = [*spec_warnings(view, updated.spec), *_shared_rollback_warnings(related)]
             if rollback and (names := find_restored_values(self._context.vault, view, changes)):
                 notes.append(describe_restored_values(names))

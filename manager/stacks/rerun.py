@@ -97,6 +97,13 @@ def reset_restart_backoff(view: StoreView, service: Service) -> list[PutObject]:
     return [PutObject(replace(task, consecutive_restarts=0)) for task in held if keeps_failing(service, task)]
 
 
+def retry_with_new_credentials(view: StoreView, before: Service, after: Service) -> list[PutObject]:
+    """Reset the backoff if an update only supplies registry credentials, which replaces no task."""
+    if after.credentials == before.credentials or after.spec_version != before.spec_version:
+        return []
+    return reset_restart_backoff(view, before)
+
+
 def _with_dependency_wait(service: Service) -> Service:
     """Make the service wait for its dependencies again. If an update is already waiting for them, the stable version starts meanwhile."""
     if service.fallback and awaits_dependencies(service):

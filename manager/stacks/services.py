@@ -30,7 +30,13 @@ from manager.stacks.plan_format import (
     describe_registry_credentials,
 )
 from manager.stacks.removed_services import find_former_services
-from manager.stacks.rerun import finished_tasks, rerun_tasks, reset_restart_backoff, start_service
+from manager.stacks.rerun import (
+    finished_tasks,
+    rerun_tasks,
+    reset_restart_backoff,
+    retry_with_new_credentials,
+    start_service,
+)
 from manager.stacks.spec_diff import FieldChange, diff_service_specs
 from manager.stacks.volumes import volume_driver_options
 from manager.state import pull_credentials
@@ -212,7 +218,9 @@ def _plan_unchanged_service(
         return ObjectDeployPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, kept, tasks, ids))
     if reruns and desired.rerun_exited and (retries := reset_restart_backoff(view, existing)):
         return ObjectDeployPlan(replace(step, restarts=len(retries)), (PutObject(kept), *retries))
-    return ObjectDeployPlan(step, () if kept == existing else (PutObject(kept),))
+    if kept == existing:
+        return ObjectDeployPlan(step, ())
+    return ObjectDeployPlan(step, (PutObject(kept), *retry_with_new_credentials(view, existing, kept)))
 
 
 def _describe_update(view: StoreView, desired: DesiredService, existing: Service, updated: Service) -> DeployPlanStep:

@@ -11,7 +11,7 @@ from common.api.parse import encode_base64_json_header, parse_base64_json_header
 from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import ShoalError, Unauthorized, Unavailable
-from common.model import ClusterCredentials, Service, Task
+from common.model import ClusterCredentials, Service, Task, TaskState
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
@@ -67,6 +67,18 @@ async def test_credentials_are_sent_only_for_services_using_the_registry(manager
     with_auth = await create_service(manager, "own", headers={"X-Registry-Auth": encode_auth_header("mine")})
     assert pull_passwords(manager, with_auth) == ["mine", "hush"], "the service's own credentials must be tried first"
     assert pull_passwords(manager, with_auth, "elsewhere.example.com/app:1") == []
+
+
+async def test_update_that_only_adds_credentials_ends_the_restart_backoff(manager: Api) -> None:
+    service = await create_service(manager)
+    held = Task(id="t", service_id=service.id, slot=1, desired_state=TaskState.PENDING, consecutive_restarts=20)
+    await manager.store.commit([PutObject(held)])
+
+    path = f"/services/{service.id}"
+    headers = {"X-Registry-Auth": encode_auth_header("mine")}
+    await manager.post(f"{path}/update", (await manager.get(path))["Spec"], headers, version=str(service.version.index))
+
+    assert [task.consecutive_restarts for task in manager.store.view().all(Task)] == [0]
 
 
 async def test_password_is_never_returned_and_can_be_replaced(manager: Api) -> None:
