@@ -170,6 +170,7 @@ test-compose: setup
 	packaging/peer
 	$(PYTEST) tests/release/development
 	$(PY) -m tests.comparison --steps 2000 --shrink
+	$(PY) -m tests.comparison --swarm --steps 1000 --shrink
 	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
 	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/test_compose_parity.py
 

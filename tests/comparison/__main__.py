@@ -11,13 +11,17 @@ from pathlib import Path
 
 from tests.comparison.differences import DIFFERENCES_BY_NAME
 from tests.comparison.generate import generate_steps
-from tests.comparison.runner import Outcome, run_steps, shrink_failure, split_steps
+from tests.comparison.runner import Outcome, SequenceRunner, run_steps, shrink_failure, split_steps
+from tests.comparison.swarm.generate import generate_swarm_steps
+from tests.comparison.swarm.runner import SwarmRunner
+from tests.comparison.swarm.targets import start_swarm_targets
 from tests.comparison.targets import Target, start_targets
 from tests.harness.conda import install_package
 
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.comparison", description=__doc__)
+    parser.add_argument("--swarm", action="store_true", help="compare with Docker Swarm instead of Compose")
     parser.add_argument("--seed", type=int, default=int(time.time()), help="of the first sequence (default: fresh)")
     parser.add_argument("--steps", type=int, default=200, help="in total, including edits and writes")
     parser.add_argument("--length", type=int, default=25, help="steps per sequence")
@@ -34,7 +38,8 @@ def list_sequences(options: argparse.Namespace) -> dict[str, list[str]]:
     if options.replay:
         return {f"replay {number}": split_steps(steps) for number, steps in enumerate(options.replay, 1)}
     seeds = range(options.seed, options.seed + math.ceil(options.steps / options.length))
-    return {f"seed {seed}": generate_steps(seed, options.length) for seed in seeds}
+    generate = generate_swarm_steps if options.swarm else generate_steps
+    return {f"seed {seed}": generate(seed, options.length) for seed in seeds}
 
 
 def check_sequence(targets: list[Target], options: argparse.Namespace, title: str, steps: list[str]) -> Outcome:
@@ -42,15 +47,18 @@ def check_sequence(targets: list[Target], options: argparse.Namespace, title: st
         if options.verbose:
             print(f"{title}: {text}", flush=True)
 
-    outcome = run_steps(targets, steps, log)
+    runner_type = SwarmRunner if options.swarm else SequenceRunner
+    outcome = run_steps(targets, steps, log, runner_type)
     print(f"{title}: {outcome.describe_failure() if outcome.error else 'ok'}", flush=True)
     if outcome.error and options.shrink:
-        print(f"{title}, shrunk: {shrink_failure(targets, outcome).describe_failure()}", flush=True)
+        print(f"{title}, shrunk: {shrink_failure(targets, outcome, runner_type).describe_failure()}", flush=True)
     return outcome
 
 
-def print_counts(outcomes: list[Outcome]) -> None:
-    counts = Counter({f"accepted: {name}": 0 for name in DIFFERENCES_BY_NAME})
+def print_counts(outcomes: list[Outcome], *, is_swarm: bool) -> None:
+    counts = Counter(
+        {f"accepted: {name}": 0 for name, each in DIFFERENCES_BY_NAME.items() if each.is_swarm == is_swarm}
+    )
     for outcome in outcomes:
         counts.update(outcome.counts)
     for name, count in sorted(counts.items()):
@@ -60,14 +68,18 @@ def print_counts(outcomes: list[Outcome]) -> None:
 def main() -> int:
     options = parse_arguments()
     sequences = list_sequences(options)
-    compose = options.compose or install_package("docker-compose") / "bin/docker-compose"
+    if options.swarm:
+        daemons = start_swarm_targets(options.release)
+    else:
+        compose = options.compose or install_package("docker-compose") / "bin/docker-compose"
+        daemons = start_targets(compose, options.release)
     start = time.monotonic()
-    with start_targets(compose, options.release) as targets, ThreadPoolExecutor(options.jobs) as pool:
+    with daemons as targets, ThreadPoolExecutor(options.jobs) as pool:
         outcomes = list(pool.map(partial(check_sequence, targets, options), sequences, sequences.values()))
 
-    print_counts(outcomes)
+    print_counts(outcomes, is_swarm=options.swarm)
     steps = [step for outcome in outcomes for step in outcome.performed]
-    commands = sum(step.startswith("compose") for step in steps)
+    commands = sum(step.startswith(("compose", "stack", "service")) for step in steps)
     failures = sum(outcome.error is not None for outcome in outcomes)
     elapsed = time.monotonic() - start
     print(f"{len(steps)} steps ({commands} commands) in {elapsed:.0f}s: {failures} of {len(outcomes)} sequences differ")

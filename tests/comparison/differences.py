@@ -1,4 +1,4 @@
-"""The accepted differences from Docker Compose, each with its sentence in the manual.
+"""The accepted differences from Docker Compose and Swarm, each with its sentence in the manual.
 
 Only the last two concern data that Docker still has. In both, the user has passed -v for a volume that the files' services mount.
 """
@@ -16,6 +16,7 @@ class Difference(NamedTuple):
     page: str  # in docs/reference
     sentence: str
     diverges: bool = False  # the service cannot be compared again until its next `up`
+    is_swarm: bool = False  # applies to Swarm steps instead of Compose's
 
 
 def orphan_is_removed(check: Check, node: NodeHistory) -> bool:
@@ -156,7 +157,59 @@ def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:
     return node.docker_now.volume_users[volume].isdisjoint(node.before.services)
 
 
+def old_tasks_outlive_failed_pull(check: Check, node: NodeHistory) -> bool:
+    """Swarm stops them, and starts the new image once it appears. The node must do that at the service's next deploy."""
+    if check.service not in node.now.outdated:
+        return False
+    if check.service in node.docker_now.rejected:
+        return True
+    return check.service in node.before.outdated and (
+        check.service not in node.command.selected or node.result.code != 0
+    )
+
+
+def loaded_image_wins(check: Check, node: NodeHistory) -> bool:
+    return str(check.shoal).startswith("loaded") and not node.now.is_pinned(check.service)
+
+
+def pinned_pull_sets_tag(check: Check, node: NodeHistory) -> bool:
+    """A task that cannot check its tag therefore has a newer image than in Swarm, which may have none."""
+    containers = node.now.running.get(check.service)
+    if not containers or node.now.is_pinned(check.service):
+        return False
+    if check.service in node.docker_now.rejected:
+        return all(container.image in node.pinned_images for container in containers)
+    if check.aspect != "image" or check.shoal not in node.pinned_images or str(check.docker).startswith("loaded"):
+        return False
+    return _parse_push_step(check.shoal) > _parse_push_step(check.docker)
+
+
+def _parse_push_step(image: object) -> int:
+    return int(str(image).split()[-1])
+
+
 DIFFERENCES = (
+    Difference(
+        pinned_pull_sets_tag,
+        ("state", "kept tasks", "image"),
+        "images.md",
+        "pulling a pinned image also sets its tag",
+        is_swarm=True,
+    ),
+    Difference(
+        old_tasks_outlive_failed_pull,
+        ("state", "kept tasks", "image", "environment", "files", "mount", "visible data"),
+        "services.md",
+        "A running task stops only when its replacement has a node, an image and a container.",
+        is_swarm=True,
+    ),
+    Difference(
+        loaded_image_wins,
+        ("image",),
+        "images.md",
+        "Built, loaded and locally tagged images are not checked.",
+        is_swarm=True,
+    ),
     Difference(
         orphan_is_removed, ("state",), "stacks.md", "Services that are not in the file are removed", diverges=True
     ),
@@ -259,13 +312,21 @@ def find_difference(check: Check, node: NodeHistory) -> str:
     if check.token and check in node.accepted:
         return node.accepted[check]
     for name, difference in DIFFERENCES_BY_NAME.items():
-        if check.aspect in difference.aspects and difference.applies(check, node):
+        if (
+            difference.is_swarm == node.is_swarm
+            and check.aspect in difference.aspects
+            and difference.applies(check, node)
+        ):
             return name
     return _find_earlier_cause(check, node)
 
 
 def _find_earlier_cause(check: Check, node: NodeHistory) -> str:
     """Return the accepted difference of which a mismatch is a consequence, or ""."""
+    if check.service in node.spared and any(node.count_kept_tasks(check.service)):
+        is_anonymous_data = bool(check.token) and node.tokens[check.token].is_anonymous
+        if is_anonymous_data or check.aspect in ("kept tasks", "image"):  # the tasks started at different times
+            return node.spared[check.service]
     if check.aspect == "visible data":
         is_stored_on_one_side = Check("stored data", bool(check.docker), bool(check.shoal), token=check.token)
         if is_stored_on_one_side in node.accepted:

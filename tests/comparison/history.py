@@ -37,14 +37,21 @@ class NodeHistory:
     docker_now: Observation = field(default_factory=Observation)
 
     # Earlier steps
+    docker_before: Observation = field(default_factory=Observation)
+    pinned_images: set[str] = field(default_factory=set)  # those that tasks have run by digest
     before: Observation = field(default_factory=Observation)
     last_containers: dict[str, ContainerView] = field(default_factory=dict)  # also of stopped services
     accepted: dict[Check, str] = field(default_factory=dict)  # the difference behind each mismatch that still holds
     diverged: dict[str, str] = field(default_factory=dict)  # the difference that affects a service until its next `up`
+    spared: dict[str, str] = field(default_factory=dict)  # the difference that ran a service while Swarm could not
 
     @property
     def is_remote(self) -> bool:
         return self.name == "remote"
+
+    @property
+    def is_swarm(self) -> bool:
+        return self.name == "swarm"
 
     def begin_step(self, command: Command, docker_result: Result, result: Result) -> None:
         self.command = command
@@ -61,6 +68,12 @@ class NodeHistory:
 
     def end_step(self, mismatches: dict[Check, str]) -> None:
         self.before = self.now
+        self.docker_before = self.docker_now
+        affected = self.spared.keys() | self.docker_now.rejected
+        self.spared = {check.service: name for check, name in mismatches.items() if check.service in affected}
+        for service, containers in self.now.running.items():
+            if self.now.is_pinned(service):
+                self.pinned_images.update(container.image for container in containers)
         self.last_containers |= {service: containers[0] for service, containers in self.now.running.items()}
         for service in self.last_containers.keys() - self.now.services:
             del self.last_containers[service]
@@ -77,6 +90,12 @@ class NodeHistory:
         """Return whether this step is a successful `up` that includes the service."""
         command = self.command
         return command.verb == "up" and self.result.code == 0 and service in command.selected | command.dependencies
+
+    def count_kept_tasks(self, service: str) -> tuple[int, int]:
+        """Return how many of the service's containers have survived this step, on Docker and on the node."""
+        on_docker = self.docker_before.list_roots(service) & self.docker_now.list_roots(service)
+        on_node = self.before.list_roots(service) & self.now.list_roots(service)
+        return len(on_docker), len(on_node)
 
     def list_volume_users(self, volume: str) -> set[str]:
         """Return the services that mounted the named volume before this step."""

@@ -20,6 +20,7 @@ class Service:
     value: str = "${VALUE:-default}"
     profile: str = ""
     dependency: str = ""
+    replicas: int = 1  # only in a stack file
 
     def render(self) -> dict[str, Any]:
         return {
@@ -78,14 +79,17 @@ class Project:
             files["compose.override.yaml"] = json.dumps({"services": services})
         return files
 
-    def _render_file(self, services: dict[str, Service], volumes: set[str]) -> str:
+    def _render_volumes(self, volumes: set[str]) -> dict[str, Any]:
         options = {
             "shared": {"name": f"{self._prefix}-shared"},
             "external": {"name": f"{self._prefix}-external", "external": True},
         }
+        return {name: options.get(name, {}) for name in sorted(volumes)}
+
+    def _render_file(self, services: dict[str, Service], volumes: set[str]) -> str:
         document = {
             "services": {name: service.render() for name, service in services.items()},
-            "volumes": {name: options.get(name, {}) for name in sorted(volumes)},
+            "volumes": self._render_volumes(volumes),
         }
         return json.dumps(document, indent=2)
 

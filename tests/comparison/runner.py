@@ -26,7 +26,7 @@ SETTLE_TIMEOUT = 5  # seconds for a node to finish in the background, on an idle
 
 
 class BrokenOracleError(Exception):
-    """Compose has removed the network of a stopped container, which Docker then cannot start."""
+    """Docker has failed in a way that Shoal need not match, so the sequence ends."""
 
 
 class MismatchError(Exception):
@@ -51,6 +51,8 @@ class Outcome:
 class SequenceRunner:
     """A step's first word selects a `do_` method."""
 
+    project_type = Project
+
     def __init__(self, targets: Sequence[Target], counts: Counter[str], log: Callable[[str], None]) -> None:
         self._targets = targets
         self._docker = targets[0]
@@ -58,7 +60,7 @@ class SequenceRunner:
         self._counts = counts
         self._log = log
         self._prefix = f"s{os.urandom(3).hex()}"
-        self._projects = [Project(self._prefix, "shop"), Project(self._prefix, "blog")]  # the first is selected
+        self._projects = [self.project_type(self._prefix, name) for name in ("shop", "blog")]  # the first is selected
         self._expected = Observation()
         self._volumes = {target: {f"{self._prefix}-external"} for target in targets}
         self._step_number = 0
@@ -78,12 +80,15 @@ class SequenceRunner:
         self._step_number += 1
         for node in self._nodes.values():
             node.begin_step(Command(), Result(), Result())
-        name, *arguments = step.split()
-        getattr(self, f"do_{name}")(*arguments)
+        self._perform(step)
 
         self._expected = self._observe(self._docker)
         for target, node in self._nodes.items():
             self._compare(target, node)
+
+    def _perform(self, step: str) -> None:
+        name, *arguments = step.split()
+        getattr(self, f"do_{name}")(*arguments)
 
     def do_switch(self) -> None:
         self._counts["step: switch"] += 1
@@ -107,9 +112,9 @@ class SequenceRunner:
                 (directory / name).write_text(content)
 
     def do_write(self) -> None:
-        """Write a new token to each data mount of each running service."""
+        """Write a new token to each data mount of each service's first container."""
         self._counts["step: write"] += 1
-        for service, [container] in self._expected.running.items():
+        for service, [container, *_] in self._expected.running.items():
             for path in container.volumes.keys() & DATA_PATHS:
                 name = f"{service}.{path[1:]}.{self._step_number}"
                 (container.root / path[1:] / name).write_text(name)
@@ -122,7 +127,7 @@ class SequenceRunner:
         with ThreadPoolExecutor() as pool:
             expected, *results = pool.map(partial(self._run_command, arguments), self._targets)
         if expected.code and re.search("network [0-9a-f]{64} not found", expected.output):
-            raise BrokenOracleError
+            raise BrokenOracleError("Docker lost a network")  # Compose removed that of a stopped container
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
         if "-v" in command.flags:
@@ -138,8 +143,11 @@ class SequenceRunner:
             self._log(f"  {target.name:11}| {line}")
         return result
 
+    def _wait_for_observation(self, target: Target) -> Observation:
+        return until(lambda: target.observe(self._prefix), f"{target.name} can be observed", every=0.2)
+
     def _observe(self, target: Target) -> Observation:
-        observation = until(lambda: target.observe(self._prefix), f"{target.name} can be observed", every=0.2)
+        observation = self._wait_for_observation(target)
         self._volumes[target].update(filter(None, observation.volume_users))
         return observation
 
@@ -153,7 +161,7 @@ class SequenceRunner:
             unexplained = [check for check, difference in mismatches.items() if not difference]
             if not unexplained:
                 break
-            if time.monotonic() - start > SETTLE_TIMEOUT * load_factor():
+            if time.monotonic() - start > self._settle_timeout(node):
                 raise MismatchError(node, unexplained)
             time.sleep(0.5)
 
@@ -166,6 +174,9 @@ class SequenceRunner:
         }
         node.end_step(mismatches)
 
+    def _settle_timeout(self, node: NodeHistory) -> float:
+        return SETTLE_TIMEOUT * load_factor()
+
     def _list_checks(self, node: NodeHistory) -> list[Check]:
         checks = list(compare_observations(node.docker_now, node.now))
         if node.command.verb:
@@ -175,7 +186,7 @@ class SequenceRunner:
 
 def _write_token(node: NodeHistory, name: str, token: Token) -> None:
     """Repeat a write on a node, unless an accepted difference has given the service another mount there."""
-    for container in node.before.running.get(token.service, ()):
+    for container in node.before.running.get(token.service, ())[:1]:
         if container.describe_source(token.path) == token.source:
             (container.root / token.path[1:] / name).write_text(name)
             node.tokens[name] = token
@@ -185,10 +196,15 @@ def split_steps(text: str) -> list[str]:
     return [step.strip() for step in text.split(";")]
 
 
-def run_steps(targets: Sequence[Target], steps: Sequence[str], log: Callable[[str], None] = lambda _: None) -> Outcome:
+def run_steps(
+    targets: Sequence[Target],
+    steps: Sequence[str],
+    log: Callable[[str], None] = lambda _: None,
+    runner_type: type[SequenceRunner] = SequenceRunner,
+) -> Outcome:
     """Run the steps on new projects, up to the first mismatch that is not accepted."""
     outcome = Outcome()
-    runner = SequenceRunner(targets, outcome.counts, log)
+    runner = runner_type(targets, outcome.counts, log)
     runner.set_up()
     try:
         for step in steps:
@@ -196,19 +212,19 @@ def run_steps(targets: Sequence[Target], steps: Sequence[str], log: Callable[[st
             runner.run_step(step)
     except MismatchError as error:
         outcome.error = error
-    except BrokenOracleError:
+    except BrokenOracleError as error:
         outcome.performed.pop()
-        outcome.counts["sequence ended early: Docker lost a network"] += 1
+        outcome.counts[f"sequence ended early: {error}"] += 1
     runner.clean_up()
     return outcome
 
 
-def shrink_failure(targets: Sequence[Target], outcome: Outcome) -> Outcome:
+def shrink_failure(targets: Sequence[Target], outcome: Outcome, runner_type: type[SequenceRunner]) -> Outcome:
     """Return the outcome of a sublist of the steps that fails in the same way."""
     failures = [outcome]
 
     def still_fails(steps: list[str]) -> bool:
-        attempt = run_steps(targets, steps)
+        attempt = run_steps(targets, steps, runner_type=runner_type)
         if attempt.error is None or attempt.error.kind != outcome.error.kind:
             return False
         failures.append(attempt)

@@ -42,6 +42,17 @@ class Observation:
     volume_owners: dict[str, str] = field(default_factory=dict)  # the project that created each; only for Shoal
     dependencies: dict[str, set[str]] = field(default_factory=dict)  # as deployed; only for Shoal
 
+    # Only for Swarm steps
+    images: dict[str, str] = field(default_factory=dict)  # as the specs name them
+    rejected: set[str] = field(default_factory=set)  # the services with a slot that cannot start a task
+    outdated: set[str] = field(default_factory=set)  # the services whose paused update has left old tasks running
+
+    def is_pinned(self, service: str) -> bool:
+        return "@" in self.images.get(service, "")
+
+    def list_roots(self, service: str) -> set[Path]:
+        return {container.root for container in self.running.get(service, ())}
+
     def describe_state(self, service: str) -> str:
         if service in self.running:
             return f"{len(self.running[service])} running"
@@ -106,10 +117,15 @@ class Target:
                 return None
             observation.running.setdefault(_service_name(container), []).append(view)
 
+        observation.stored_tokens = self._find_stored_tokens(prefix)
+        return observation
+
+    def _find_stored_tokens(self, prefix: str) -> set[str]:
+        tokens = set()
         for directory in (self.engine.root / "volumes", *self.checkouts.glob(f"{prefix}-*/uploads")):
             for _, _, names in os.walk(directory):
-                observation.stored_tokens.update(name for name in names if name.startswith(f"{prefix}-"))
-        return observation
+                tokens.update(name for name in names if name.startswith(f"{prefix}-"))
+        return tokens
 
     def _list(self, path: str, prefix: str, **query: str) -> Any:
         return self.engine.call_api(path, filters={"name": [prefix]}, **query)
@@ -136,16 +152,21 @@ def _service_name(container: dict) -> str:
     return f"{labels['com.docker.compose.project']}_{labels['com.docker.compose.service']}"
 
 
+def select_source(source: Path) -> list[str]:
+    """Return the prefix with which a command runs that release's code."""
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={source}"]
+
+
 class ShoalTarget(Target):
     """Runs the checkout's code from the fork server, or the release in `source`."""
 
     def __init__(self, name: str, engine: Daemon, source: Path | None) -> None:
-        select_source = []
+        environment = []
         self._wrapper = []
         if source:
-            select_source = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={source}"]
-            self._wrapper = ["env", f"--chdir={source}", *select_source]
-        super().__init__(name, engine, *select_source, sys.executable, "-m", "shoal", "-H", engine.url, "compose")
+            environment = select_source(source)
+            self._wrapper = ["env", f"--chdir={source}", *environment]
+        super().__init__(name, engine, *environment, sys.executable, "-m", "shoal", "-H", engine.url, "compose")
 
     def hide_checkouts(self) -> None:
         script = f'mount -t tmpfs -o ro hidden {self.checkouts}; exec "$@"'

@@ -7,14 +7,19 @@ import pytest
 
 from tests.comparison.differences import DIFFERENCES_BY_NAME
 from tests.comparison.generate import generate_steps
-from tests.comparison.regressions import DATA_LOSSES
+from tests.comparison.regressions import DATA_LOSSES, STALE_IMAGE
 from tests.comparison.runner import run_steps, split_steps
+from tests.comparison.swarm.generate import generate_swarm_steps
+from tests.comparison.swarm.runner import SwarmRunner
+from tests.comparison.swarm.targets import start_swarm_targets
 from tests.comparison.targets import start_targets
 from tests.harness.daemon import REPO
 from tests.harness.plugins import PLUGINS
 
 SEEDS = (3, 5, 7)
 LENGTH = 20
+SWARM_SEED = 4
+SWARM_LENGTH = 14
 
 
 @pytest.mark.parametrize("name", DIFFERENCES_BY_NAME)
@@ -31,3 +36,13 @@ def test_sequences_match_compose_on_docker() -> None:
     failures = [outcome.describe_failure() for outcome in outcomes if outcome.error]
     assert not failures, "\n".join(failures)
     assert all(outcome.counts["compared: visible data"] for outcome in outcomes)
+
+
+def test_sequences_match_docker_swarm() -> None:
+    sequences = [generate_swarm_steps(SWARM_SEED, SWARM_LENGTH), split_steps(STALE_IMAGE)]
+    with start_swarm_targets() as targets, ThreadPoolExecutor() as pool:
+        outcomes = list(pool.map(partial(run_steps, targets, runner_type=SwarmRunner), sequences))
+
+    failures = [outcome.describe_failure() for outcome in outcomes if outcome.error]
+    assert not failures, "\n".join(failures)
+    assert all(outcome.counts["compared: image"] for outcome in outcomes)

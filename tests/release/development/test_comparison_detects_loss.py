@@ -1,7 +1,9 @@
-"""Checks that the comparison with Docker fails on a release that deleted too much."""
+"""Checks that the comparison with Docker fails on a release that deleted too much, and kept old images."""
 
-from tests.comparison.regressions import DATA_LOSSES, LOSSY_RELEASE
+from tests.comparison.regressions import DATA_LOSSES, LOSSY_RELEASE, STALE_IMAGE
 from tests.comparison.runner import run_steps, split_steps
+from tests.comparison.swarm.runner import SwarmRunner
+from tests.comparison.swarm.targets import start_swarm_targets
 from tests.comparison.targets import start_targets
 from tests.harness.plugins import PLUGINS
 
@@ -14,3 +16,11 @@ def test_comparison_reports_data_that_a_release_deleted() -> None:
             assert error is not None, sequence
             assert error.kind.endswith("stored data"), error
             assert "True with Docker, False with Shoal" in str(error)
+
+
+def test_comparison_reports_an_image_that_a_release_kept() -> None:
+    with start_swarm_targets(LOSSY_RELEASE) as targets:
+        error = run_steps(targets, split_steps(STALE_IMAGE), runner_type=SwarmRunner).error
+
+    assert error is not None
+    assert error.kind == "swarm: image", error
