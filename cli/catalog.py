@@ -351,6 +351,7 @@ NOTIFY = {
 
 WEB = {
     "ls": CommandEntry("cli.commands.web:ls", "List routes with their services and status"),
+    "requests": CommandEntry("cli.commands.web_requests:requests", "List the latest slow and failed requests"),
     "trust": CommandEntry("cli.commands.trust:trust", "Make local browsers trust the certificates for *.localhost"),
     "renew": CommandEntry("cli.commands.web:renew", "Renew a hostname's certificate now"),
     "update": CommandEntry("cli.commands.web:update", "Configure the certificate authority and trusted proxies"),

@@ -79,9 +79,14 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 @click.pass_obj
 def renew(session: CliSession, name: str) -> None:
     """Also retries a failed request immediately, for example after you fix a DNS record."""
-    authority = name.removeprefix("https://").removeprefix("http://").partition("/")[0]
+    session.client.post(f"{WEB_PATH}/renew", name=parse_hostname(name))
+
+
+def parse_hostname(address: str) -> str:
+    """Return the hostname of an address or URL, in the form that routes have."""
+    authority = address.removeprefix("https://").removeprefix("http://").partition("/")[0]
     hostname = authority.partition(":")[0]
-    session.client.post(f"{WEB_PATH}/renew", name=normalize_hostname(hostname) or hostname)
+    return normalize_hostname(hostname) or hostname
 
 
 @click.command(

@@ -14,10 +14,8 @@ if TYPE_CHECKING:
 def format_request_counts(status: StatusJson) -> list[str]:
     """Return a line for each route, most failures first, or one line that explains why nothing was measured."""
     routes = status.get("Requests")
-    if routes is None:
-        return []  # a manager of 0.4.0 or earlier
     if not routes:
-        return ["Requests: not measured; only the HTTP routes that a stack declares are counted"]
+        return []
 
     measured = [route for route in routes if route["ReportingNodes"]]
     if not measured:

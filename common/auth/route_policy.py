@@ -227,7 +227,9 @@ GET    /shoal/v1/cluster/store                                           manager
 GET    /shoal/v1/cluster/usage                       deploy view
 GET    /shoal/v1/cluster/usage/history               deploy view         managers
 GET    /shoal/v1/cluster/web                         deploy view         managers
+GET    /shoal/v1/cluster/web/history                 deploy view         managers
 GET    /shoal/v1/cluster/web/ready                   deploy view         managers
+GET    /shoal/v1/cluster/web/requests                deploy view         managers
 POST   /shoal/v1/cluster/web/renew                                       managers
 GET    /shoal/v1/cluster/web/settings                                    managers
 POST   /shoal/v1/cluster/web/settings                                    managers

@@ -366,7 +366,38 @@ class ShutdownProgress(Message, frozen=True, kw_only=True):
     pending: list[str] = []
 
 
+USAGE_INTERVAL = 300  # seconds
 UsageSample = tuple[float, int, int]
+
+
+class RouteSample(msgspec.Struct, frozen=True, array_like=True):
+    """Counts a route's responses, of which the `failed` ones have a 5xx status."""
+
+    total: int = 0
+    failed: int = 0
+    latencies: dict[int, int] = {}  # counts by their bucket's upper bound, in milliseconds
+
+
+RouteHistory = dict[int, dict[str, RouteSample]]  # by the start of the interval, and by route
+
+
+class NotableRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Describes a slow or failed request. Its client chose `method` and `path`. The manager sets `node_id`."""
+
+    at: float
+    route: str
+    method: str
+    path: str
+    status: int
+    seconds: float
+    cause: str
+    service_id: str
+    task_id: str = ""
+    node_id: str = ""
+
+    @property
+    def has_failed(self) -> bool:
+        return self.status >= 500
 
 
 class Usage(Message, frozen=True, kw_only=True):
@@ -379,6 +410,7 @@ class Usage(Message, frozen=True, kw_only=True):
     at: int
     node: UsageSample
     services: dict[str, UsageSample] = {}
+    history: RouteHistory = {}  # the requests since the previous report
 
 
 class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -393,7 +425,9 @@ class MetricRequest(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=Tru
     networks: list[str] = []
 
 
-ReleaseMark = tuple[float, int]  # orders a stack's releases: the revision's timestamp, and how far its deploy has come
+ReleaseMark = tuple[
+    float, int
+]  # orders a stack's releases: the revision's timestamp, and a step that only 0.5.0 advances
 
 
 class LoadRequest(Message, frozen=True, kw_only=True):
@@ -407,6 +441,8 @@ class LoadRequest(Message, frozen=True, kw_only=True):
     idle_services: list[str] = msgspec.field(name="visits", default_factory=list)
     routes: list[str] = []
     releases: dict[str, ReleaseMark] = {}
+    history_route: str = ""  # requests what no usage report has included yet
+    notable_routes: list[str] = []  # requests their latest slow and failed requests
 
 
 class RequestTotals(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -449,6 +485,8 @@ class LoadReport(Message, frozen=True, kw_only=True):
     idle: dict[str, float] = {}
     requests: dict[str, RequestCounts] = {}  # by route
     totals: dict[str, RequestTotals] = {}  # by route
+    history: RouteHistory = {}
+    notable: list[NotableRequest] | None = None  # None unless requested, and from 0.5.0
 
 
 class Welcome(Message, frozen=True, kw_only=True):

@@ -45,3 +45,52 @@ class WebSettingsJson(TypedDict):
     HealthPort: NotRequired[int]
     Labels: str
     Account: str
+
+
+class RoutePointJson(TypedDict):
+    """Describes the requests of one step. Latencies are in seconds, and None if no request was timed."""
+
+    At: int
+    Total: int
+    Failed: int
+    P50: float | None
+    P95: float | None
+    P99: float | None
+    Max: float | None
+
+
+class RouteDeployJson(TypedDict):
+    At: int
+    Stack: str
+    Revision: int
+
+
+class RouteHistoryJson(TypedDict):
+    """Describes the response of GET /cluster/web/history. `Missing` names the managers that did not respond."""
+
+    Since: int
+    Until: int
+    Step: int
+    Points: list[RoutePointJson]
+    Deploys: list[RouteDeployJson]
+    Missing: list[str]
+
+
+class NotableRequestJson(TypedDict):
+    Time: Timestamp
+    Route: str
+    Method: str
+    Path: str
+    Status: int
+    Seconds: float
+    Cause: str
+    Service: str
+    TaskID: str
+    Node: str
+
+
+class NotableRequestsJson(TypedDict):
+    """Describes the response of GET /cluster/web/requests. `Missing` names the nodes that are unreachable or too old."""
+
+    Requests: list[NotableRequestJson]
+    Missing: list[str]

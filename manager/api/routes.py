@@ -50,6 +50,7 @@ from manager.api.volume_restores import VolumeRestoresApi
 from manager.api.volumes import VolumesApi
 from manager.api.watch import ClusterWatchApi
 from manager.api.web import WebRoutesApi
+from manager.api.web_history import WebHistoryApi
 from manager.context import Context
 
 
@@ -93,6 +94,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         UsersApi,
         UserTokensApi,
         UsageHistoryApi,
+        WebHistoryApi,
         WebRoutesApi,
         VolumesApi,
         VolumeChoiceApi,

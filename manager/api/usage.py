@@ -37,14 +37,10 @@ class UsageHistoryApi(Endpoints):
     async def show(self, request: web.Request) -> web.Response:
         """Return the usage of the named services, or by default of all services and nodes. Deploy users see only their own services."""
         now, view = time.time(), self._context.view
-        since = http.query_int(request, "since", int(now) - DAY) or 0
-        if since > now:
-            raise InvalidArgument(f"invalid value for since: {since} is in the future")
+        since, step = parse_history_range(request, now)
         names = request.query.getall("service", [])
         services = [require_object(view, Service, name) for name in names] if names else [*view.all(Service)]
         nodes = [] if names or caller.current_caller().role == DEPLOY else [*view.all(Node)]
-        since = max(since, int(now) - RETENTION_DAYS * DAY)
-        step = SAMPLE_INTERVAL if now - since <= DAY + SAMPLE_INTERVAL else HOUR
         service_ids = None if nodes else frozenset(service.id for service in services)
         points, unreachable = await self._context.dispatcher.query_usage(since, step, service_ids)
         points = rescale_last_usage_point(points, now)
@@ -63,9 +59,19 @@ class UsageHistoryApi(Endpoints):
                 {"ID": obj.id, "Name": node_name(obj), "Points": _series_for(obj.id, points, nodes=True)}
                 for obj in sorted(nodes, key=node_name)
             ],
-            "Missing": sorted(_manager_names(view, unreachable)),
+            "Missing": list_manager_names(view, unreachable),
         }
         return http.json_response(history)
+
+
+def parse_history_range(request: web.Request, now: float) -> tuple[int, int]:
+    """Return the start of the requested history, and the seconds per point."""
+    since = http.query_int(request, "since", int(now) - DAY) or 0
+    if since > now:
+        raise InvalidArgument(f"invalid value for since: {since} is in the future")
+    since = max(since, int(now) - RETENTION_DAYS * DAY)
+    step = SAMPLE_INTERVAL if now - since <= DAY + SAMPLE_INTERVAL else HOUR
+    return since, step
 
 
 def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -> list[tuple[Any, ...]]:
@@ -75,6 +81,6 @@ def _series_for(id: str, points: Iterable[UsagePoint], *, nodes: bool = False) -
     return [(point.at, point.seconds, *samples[id]) for point, samples in parts if id in samples]
 
 
-def _manager_names(view: StoreView, addresses: Iterable[str]) -> Iterable[str]:
+def list_manager_names(view: StoreView, addresses: Iterable[str]) -> list[str]:
     names = {node.manager_status.addr: node_name(node) for node in view.all(Node) if node.manager_status}
-    return (names.get(address, address) for address in addresses)
+    return sorted(names.get(address, address) for address in addresses)

@@ -1,15 +1,14 @@
-"""Has the nodes count each route's requests from its stack's last release on. Nothing is stored, and no verdict follows.
+"""Has the nodes count each route's requests from the start of its stack's last deploy. Nothing is stored, and no verdict follows.
 
 Every query carries the release's mark, and a node restarts its count when the mark advances. ReleaseCountController sends that query
-during a deploy, and the status endpoint repeats it to read the counts. A node that missed the deploy starts counting then.
+when a deploy starts, and the status endpoint repeats it to read the counts. A node that missed the deploy starts counting then.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-from common.model import Service, Stack, Task, TaskState
-from common.model.stack import DEPLOYING, ROLLED_BACK, ServiceProgress
+from common.model import Service, Stack
 from common.model.web import TLS_PASSTHROUGH
 from common.protocol.wire import LoadReport, LoadRequest, ReleaseMark
 from common.responses.status import RequestCountsJson
@@ -51,18 +50,4 @@ def mark_routes(view: StoreView, stack: Stack) -> dict[str, ReleaseMark]:
     if not routes:
         return {}
 
-    revision = stack.current_revision
-    switches = sum(_count_version_switches(view, progress) for progress in revision.progress.values())
-    return {route.host_path: (revision.at.timestamp(), switches) for route in routes}
-
-
-def _count_version_switches(view: StoreView, progress: ServiceProgress) -> int:
-    """Return 0 before the service has started the revision's version, 1 afterward, and 2 once it has left it again."""
-    if progress.state == ROLLED_BACK:
-        return 2
-    if progress.state != DEPLOYING:
-        return 1
-    running = (
-        task for task in view.find(Task, "service", progress.service_id) if task.status.state == TaskState.RUNNING
-    )
-    return int(any(task.spec_version.index == progress.spec_version for task in running))
+    return {route.host_path: (stack.current_revision.at.timestamp(), 0) for route in routes}

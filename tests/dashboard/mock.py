@@ -234,6 +234,8 @@ class MockDashboardServer:
         app.router.add_get("/shoal/v1/cluster/stacks/{name}", self._stack)
         app.router.add_get("/volumes", self._local_volumes)
         app.router.add_get("/shoal/v1/cluster/web", self._web)
+        app.router.add_get("/shoal/v1/cluster/web/history", self._web_history)
+        app.router.add_get("/shoal/v1/cluster/web/requests", self._web_requests)
         app.router.add_get("/shoal/v1/cluster/web/settings", self._web_settings)
         app.router.add_get("/shoal/v1/cluster/receivers", self._receivers)
         app.router.add_static("/dashboard/", DASHBOARD_DIST)
@@ -318,6 +320,28 @@ class MockDashboardServer:
 
     async def _web(self, _request):
         return web.json_response(generate_routes(self.cluster))
+
+    async def _web_history(self, _request):
+        now = int(time.time()) // 300 * 300
+        latencies = {"P50": 0.02, "P95": 0.08, "P99": 0.25, "Max": 0.4}
+        points = [{"At": now - 300 * age, "Total": 900 + age % 50, "Failed": 0, **latencies} for age in range(200)]
+        points.append({**points[0], "At": now - 300 * 240, "Failed": 12, "Max": 20})
+        deploys = [{"At": now - 7200, "Stack": "shop", "Revision": 3}]
+        history = {"Since": now - 86400, "Until": now, "Step": 300, "Points": points, "Deploys": deploys}
+        return web.json_response({**history, "Missing": []})
+
+    async def _web_requests(self, _request):
+        request = {
+            "Time": "2026-01-12T09:14:07Z",
+            "Method": "GET",
+            "Path": f"/<b>export</b>/{'x' * 100}",
+            "Status": 200,
+            "Seconds": 19.2,
+            "Cause": "slow response",
+            "TaskID": "task000000",
+            "Node": "host0",
+        }
+        return web.json_response({"Requests": [request], "Missing": []})
 
     async def _stack(self, request):
         stack = next(stack for stack in self.cluster["stacks"] if stack["name"] == request.match_info["name"])

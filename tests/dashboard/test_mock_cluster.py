@@ -40,6 +40,13 @@ CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text().partition(
 XSS_PAYLOAD = "<img src=x onerror='window.broken=true'><b>bold</b>"
 
 
+def test_route_history_marks_deploys_and_shows_paths_as_text(visit, serve):
+    page = visit(serve(100).address)
+    navigate(page, "web/shop0.example.com")
+    expect(page.get_by_role("img", name="95th percentile: 80 ms").locator(".mark")).to_have_text("shop, revision 3")
+    expect(page.get_by_role("table", name="Slow and failed requests")).to_contain_text("GET /<b>export</b>")
+
+
 def test_dashboard_handles_10_000_tasks(visit, serve):
     """The overview shows the whole cluster, lists render only the visible rows, and changes arrive without polling."""
     server = serve(10_000)

@@ -85,6 +85,10 @@ def test_route_shows_certificate_and_traffic_and_can_be_renewed(
         return (requests.get_attribute("aria-label") or "").endswith(("/s", "/min"))
 
     until(shows_request_rate, "the page shows requests")
+    page.reload()
+    expect(page.get_by_role("img", name="Median latency: ")).to_be_visible()
+    assert any(point["P50"] for point in shoald.call_api(f"{PATH}/history?route={HOST}")["Points"])
+
     (before,) = shoald.call_api(PATH)
     button(page, "Renew certificate").click()
     expect(page.get_by_text(f"Requested a new certificate for {HOST}.")).to_be_visible()

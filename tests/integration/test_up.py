@@ -412,9 +412,8 @@ def test_port_conflict_is_rejected_before_any_change(project: ComposeProject) ->
     assert "is in use by container mine" in output
     assert project.services.api.services() == []
     project.services.daemon.remove_containers("mine")
-    addresses, requests = project.shoal("up", "-d").splitlines()
+    [addresses] = project.shoal("up", "-d").splitlines()
     assert addresses == "web  https://web.shop.localhost  http://localhost:8090"
-    assert requests.startswith("Requests: not measured")
     project.shoal("down")
 
 

@@ -85,13 +85,13 @@ async def test_redirects_to_a_failing_page_are_not_successes(tmp_path: Path) -> 
         assert suspected(testbed) == [SHOP.host]
 
 
-async def test_totals_restart_with_a_later_release_or_process(tmp_path: Path) -> None:
+async def test_totals_restart_with_a_later_release_but_not_with_a_reload(tmp_path: Path) -> None:
     async with proxy_testbed(tmp_path) as testbed, client_pinned_to(LOOPBACK_ADDRESS) as client:
 
         async def count_after(release: int, *paths: str) -> tuple[int, int]:
             for path in paths:
                 await (await client.get(f"https://{SHOP.host}{path}", headers={"Connection": "close"})).read()
-            totals = (await testbed.proxy.traffic.releases.count({SHOP.host: (0, release)}))[SHOP.host]
+            totals = (await testbed.proxy.counters.count_since({SHOP.host: (0, release)}))[SHOP.host]
             return totals.failed, totals.total
 
         await testbed.set_services(service("shop", SHOP))
@@ -99,7 +99,8 @@ async def test_totals_restart_with_a_later_release_or_process(tmp_path: Path) ->
         assert await count_after(1, "/", "/status/404", "/status/500", "/headers/1100") == (2, 4)
         assert await count_after(0) == (2, 4), "a manager that lags behind restarts nothing"
         assert await count_after(2) == (0, 0)
+        assert await count_after(2, "/") == (0, 1)
 
         testbed.proxy.loader.require_reload()
         await testbed.set_services(service("shop", SHOP), service("blog", WebRoute(host="blog.internal")))
-        assert await count_after(2, "/status/500") == (1, 1)
+        assert await count_after(2, "/status/500") == (1, 2)

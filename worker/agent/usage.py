@@ -12,6 +12,8 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 
+from msgspec.structs import replace
+
 from common.protocol import wire
 from worker.agent.scrape import scrape_metric
 from worker.engine.container.container import SERVICE_LABEL, TASK_LABEL
@@ -20,7 +22,7 @@ from worker.engine.resource_usage import UsageCounters, UsageSample, UsageSample
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.proxy.proxy import WebProxy
 
-REPORT_INTERVAL = 300  # seconds
+REPORT_INTERVAL = wire.USAGE_INTERVAL
 FIRST_REPORT_DELAY = 5.0  # seconds; short, so that data is available soon after startup
 MAX_BUFFERED_REPORTS = 12
 _ZERO_COUNTERS = UsageCounters(0, 0)
@@ -42,10 +44,16 @@ class UsageReporter:
 
     async def run(self) -> None:
         before, delay = await self._sampler.sample_node(), FIRST_REPORT_DELAY
+        is_first = True
         while True:
             await asyncio.sleep(delay)
             sample, at = await self._sampler.sample_node(), int(time.time()) // REPORT_INTERVAL * REPORT_INTERVAL
-            self._pending.append(build_usage_report(at, before, sample, self._service_ids_by_task()))
+            report = build_usage_report(at, before, sample, self._service_ids_by_task())
+            if not is_first:  # a manager ignores the first report if the previous daemon has reported that interval
+                report = replace(report, history=self._proxy.counters.take_unreported())
+            is_first = False
+
+            self._pending.append(report)
             self._not_empty.set()
             before, delay = sample, at + REPORT_INTERVAL + self._sample_offset - time.time()
 
@@ -65,9 +73,19 @@ class UsageReporter:
         at = time.monotonic()
         idle = await self._proxy.traffic.idle_seconds(request.idle_services) if request.idle_services else {}
         requests = self._proxy.failures.report(request.routes) if request.routes else {}
-        totals = await self._proxy.traffic.releases.count(request.releases) if request.releases else {}
+        totals = await self._proxy.counters.count_since(request.releases) if request.releases else {}
+        history = await self._proxy.counters.read_unreported(request.history_route) if request.history_route else {}
+        notable = self._proxy.notable_requests.list_latest(request.notable_routes) if request.notable_routes else None
         return wire.LoadReport(
-            id=request.id, at=at, tasks=tasks, metrics=metrics, idle=idle, requests=requests, totals=totals
+            id=request.id,
+            at=at,
+            tasks=tasks,
+            metrics=metrics,
+            idle=idle,
+            requests=requests,
+            totals=totals,
+            history=history,
+            notable=notable,
         )
 
     async def send_reports(self, send: Callable[[wire.Message], Awaitable[None]]) -> None:

@@ -65,7 +65,7 @@ def _merge_keeping_removed(before: Mapping[str, str], current: Mapping[str, str]
 
 
 def format_access_log_entry(record: RequestRecord, names: AccessLogNameMap) -> bytes:
-    service = record.server.rpartition(".")[0] or names.sites.get(record.backend, "")
+    service = record.service_id or names.sites.get(record.backend, "")
     finished_at = datetime.fromtimestamp(record.finished_at, UTC)
     entry = {
         "time": finished_at.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
@@ -97,7 +97,7 @@ class AccessLog:
         self._error_second = 0
         self._error_counts: Counter[str] = Counter()  # in that second, by backend
         self._pipe = pipe
-        self._names = AccessLogNameMap()
+        self.names = AccessLogNameMap()
         self._names_received = asyncio.Event()
         self._partial_line = b""
 
@@ -106,7 +106,7 @@ class AccessLog:
         return self._requests is not None
 
     def update_names(self, sites: Iterable[ProxySite], endpoints: Iterable[ServiceEndpoint]) -> None:
-        self._names = self._names.with_endpoints(sites, endpoints)
+        self.names = self.names.with_endpoints(sites, endpoints)
         self._names_received.set()
 
     async def run(self, observe: Callable[[RequestRecord], None]) -> None:
@@ -152,8 +152,8 @@ class AccessLog:
         return [*filter(None, map(parse_request_record, lines))]
 
     def _write(self, record: RequestRecord) -> None:
-        if self._requests:
-            self._requests.put(format_access_log_entry(record, self._names))
+        if self._requests and not record.is_response_start:
+            self._requests.put(format_access_log_entry(record, self.names))
         if not record.proxy_error:
             return
 
@@ -162,4 +162,4 @@ class AccessLog:
             self._error_counts.clear()
         self._error_counts[record.backend] += 1
         if self._error_counts[record.backend] <= MAX_ERRORS_PER_SECOND:
-            self._errors.put(format_access_log_entry(record, self._names))
+            self._errors.put(format_access_log_entry(record, self.names))

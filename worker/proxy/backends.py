@@ -14,6 +14,7 @@ from worker.proxy import access_rules, quoting
 from worker.proxy.cors import cors_header_rules, cors_preflight_rules
 from worker.proxy.frontends import HTTPS_ORIGIN
 from worker.proxy.layout import HELD_BACKENDS_FILE, PAGES_DIR, PREFERRED_SERVERS_MAP
+from worker.proxy.log_records import LOG_DIRECTIVE
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.retries import http_server_options, retry_rules
 from worker.proxy.sites import ProxySite, ServiceBackendPool
@@ -45,6 +46,7 @@ def render_http_backend(
     return "\n".join(
         (
             f"backend {site.name}",
+            LOG_DIRECTIVE,  # for the Lua action `log_response`; a global one would also log each forward-auth call
             *_https_redirect_rules(route),
             *cors_header_rules(route),
             *access_rules.client_rules(plan, route),

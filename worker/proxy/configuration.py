@@ -19,12 +19,14 @@ from worker.proxy import log_records, quoting, response_filter
 from worker.proxy.access_rules import needs_lua_password_check, render_userlists
 from worker.proxy.backends import render_http_backend, render_passthrough_backend
 from worker.proxy.frontends import PATH_END, REDIRECT_TO_HTTPS, TLS_TERMINATION_BACKEND, render_frontends
+from worker.proxy.history.latency import render_buckets_map
 from worker.proxy.layout import (
     ACME_HOSTS_MAP,
     BACKENDS_FILE,
     CHROOT_DIR,
     CONFIG_FILE,
     CRT_LIST_FILE,
+    LATENCY_BUCKETS_MAP,
     LUA_SCRIPT,
     PAGES_DIR,
     PASSTHROUGH_MAP,
@@ -108,6 +110,7 @@ def _passthrough_map(plan: ProxyConfigPlan) -> dict[str, str]:
 def _static_files(plan: ProxyConfigPlan) -> dict[str, bytes]:
     files = {
         PASSTHROUGH_MAP: _join_lines(f"{host} {backend}" for host, backend in _passthrough_map(plan).items()).encode(),
+        LATENCY_BUCKETS_MAP: render_buckets_map(),
         TRUSTED_PROXIES_FILE: _join_lines(_valid_cidrs(plan.settings.trusted)).encode(),
     }
     files |= {f"{PAGES_DIR}/{quoting.sanitize_name(id)}": page for id, page in plan.pages.items()}

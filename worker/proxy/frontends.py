@@ -12,6 +12,7 @@ from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.web.service_routes import CLUSTER_PROBE_PATH, PROBE_SCHEME_HEADER
 from worker.proxy import log_records, quoting, response_filter
 from worker.proxy.health import NodeHealth
+from worker.proxy.history import latency
 from worker.proxy.layout import (
     ACME_HOSTS_MAP,
     CLEARTEXT_SOCKET,
@@ -57,6 +58,7 @@ def render_frontends(plan: ProxyConfigPlan) -> Iterator[str]:
     if plan.health_sockets:
         yield _optional_header_frontend(plan) if plan.settings.proxy_protocol else _health_frontend(plan)
         yield _health_backend()
+    yield latency.TABLE_BACKEND
     yield _default_backend()
     yield _successor_backend(plan)
 
@@ -111,6 +113,7 @@ def _http_frontend(plan: ProxyConfigPlan, *, inner: bool) -> str:
             *_redirect_port_rules(plan),
             f"  {_SET_HOST_RULE}",
             *log_records.haproxy_log_directives(all_requests=plan.access_log),
+            *latency.frontend_rules(),
             *_challenge_rules(plan),
             *_localhost_rules(),
             *_routing_rules(),

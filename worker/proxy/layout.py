@@ -14,6 +14,8 @@ ROUTES_MAP, ACME_HOSTS_MAP = "routes", "proved"
 PASSTHROUGH_MAP, TRUSTED_PROXIES_FILE, BACKENDS_FILE = "through", "trusted", "backends"
 HELD_BACKENDS_FILE = "held"  # the backends in which requests wait for a task
 PREFERRED_SERVERS_MAP = "preferred"  # by backend, the server that gets the first attempt of every request
+LATENCY_BUCKETS_MAP = "buckets"
+REQUEST_COUNTERS_FILE = "counters"
 HEALTH_MAP = "health"
 HEALTH_KEY = "state"  # the only key in HEALTH_MAP
 RAW_ERRORS_FILE, DISABLED_ROUTES_FILE = "refused", "disabled"
@@ -22,6 +24,7 @@ PAGES_DIR, CLIENT_CAS_DIR = "pages", "client-cas"
 CRT_LIST_FILE = f"{CERTIFICATES_DIR}/list"
 LOCAL_CA_FILE = "authority.pem"  # in the persistent directory, which HAProxy cannot read
 HEALTH_PORT_FILE = "health-port"  # likewise
+NOTABLE_REQUESTS_FILE = "requests.json"  # likewise
 
 
 def certificate_path(host: str) -> str:

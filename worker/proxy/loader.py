@@ -22,6 +22,7 @@ from worker.proxy.configuration import (
     render_haproxy_files,
     render_haproxy_maps,
 )
+from worker.proxy.history.counters import RouteRequestCounters
 from worker.proxy.hot_update import apply_hot_update
 from worker.proxy.layout import CONFIG_FILE, DISABLED_ROUTES_FILE, RAW_ERRORS_FILE, certificate_path
 from worker.proxy.log_records import LOG_FD_VARIABLE
@@ -40,11 +41,19 @@ log = structlog.get_logger()
 class ProxyConfigLoader:
     """Applies configuration plans. A route that cannot be applied is disabled and reported in `route_errors`."""
 
-    def __init__(self, processes: HAProxyProcesses, sockets: ProxySockets, ca_dir: Path, access_log: AccessLog) -> None:
+    def __init__(
+        self,
+        processes: HAProxyProcesses,
+        sockets: ProxySockets,
+        ca_dir: Path,
+        access_log: AccessLog,
+        counters: RouteRequestCounters,
+    ) -> None:
         self._processes = processes
         self._sockets = sockets
         self._ca_dir = ca_dir
         self._access_log = access_log
+        self._counters = counters
         self.haproxy_version: HAProxyVersion | None = None  # None until `check_version` has succeeded
         self._passed_generation = 0  # generation of the sockets passed to the active process
         self.clear()
@@ -177,7 +186,8 @@ class ProxyConfigLoader:
 
     async def _start_process(self) -> None:
         with self._access_log.open_pipe() as pipe:
-            await self._processes.start_and_drain_previous({**self._sockets.fds_by_variable(), LOG_FD_VARIABLE: pipe})
+            descriptors = {**self._sockets.fds_by_variable(), LOG_FD_VARIABLE: pipe}
+            await self._processes.start_and_drain_previous(descriptors, self._counters.checkpoint)
 
 
 def log_new_route_errors(errors: Mapping[str, str], known: Mapping[str, str]) -> None:

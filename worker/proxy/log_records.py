@@ -15,14 +15,15 @@ LOG_FD_VARIABLE = "LOG"  # environment variable with the pipe's descriptor
 REMEMBER_VISITOR_RULE = "  http-request set-var(txn.visitor) req.hdr_ip(x-forwarded-for)"
 _MAX_LINE_LENGTH = 4000  # bytes; pipe writes of up to 4096 are atomic
 LOG_DIRECTIVE = f'  log "fd@${{{LOG_FD_VARIABLE}}}" len {_MAX_LINE_LENGTH} format raw local0'
-_FIELDS = (
+_FIELDS = (  # the Lua action `log_response` writes the same fields
     *("%[date(0,ms)]", "%ci", "%ST", "%B", "%Ta", "%b", "%s", "%si"),
     "%[capture.req.method,bytes(0,30),base64]",
     "%[var(txn.host),bytes(0,255),base64]",
     "%[var({path}),field(1,#),bytes(0,2000),base64]",
-    *("%[var(txn.termination)]/%ts", "%[var(txn.visitor)]"),
+    *("%[var(txn.termination)]/%ts", "%[var(txn.visitor)]", "%[stopping]"),
 )
-_ADDED_FIELD_DEFAULTS = ["--", "-"]  # for a process that 0.3.0 started
+_ADDED_FIELD_DEFAULTS = ["--", "-", "0"]  # for a process that an earlier release started
+_RESPONSE_START = "headers"  # the state in the lines of `log_response`
 _ALREADY_LOGGED = "logged/"  # starts the state of a request for which the Lua script has written a line
 _NO_SERVER = "<NOSRV>"
 _ABANDONED_STATES = ("CR", "CQ", "CC", "CH")
@@ -55,6 +56,21 @@ class RequestRecord(NamedTuple):
     path: str
     termination: str
     visitor: str
+    is_draining: bool = False  # the process has been replaced
+
+    @property
+    def service_id(self) -> str:
+        """Return the ID of the service whose task was chosen, or "" if none was."""
+        return self.server.rpartition(".")[0]
+
+    @property
+    def is_response_start(self) -> bool:
+        """Return whether this is an additional record, written when the response's headers arrived."""
+        return self.termination == _RESPONSE_START
+
+    @property
+    def has_failed(self) -> bool:
+        return self.status >= 500 and not self.was_abandoned
 
     @property
     def was_abandoned(self) -> bool:
@@ -104,11 +120,13 @@ def script_log_format(*, all_requests: bool) -> str:
 def parse_request_record(line: bytes) -> RequestRecord | None:
     """Return None for any other line, such as that of a connection without a request."""
     fields = line.decode(errors="replace").split(" ")
-    if len(fields) < len(_FIELDS):
-        fields += _ADDED_FIELD_DEFAULTS
+    missing = len(_FIELDS) - len(fields)
+    if missing > 0:
+        fields += _ADDED_FIELD_DEFAULTS[-missing:]
     if len(fields) != len(_FIELDS) or not fields[0].isdecimal():
         return None
 
+    is_draining = fields.pop() == "1"
     timestamp, client, status, size, duration, backend, server, address, method, host, path, state, visitor = fields
     if state.startswith(_ALREADY_LOGGED):
         return None
@@ -127,6 +145,7 @@ def parse_request_record(line: bytes) -> RequestRecord | None:
         path=_decode_field(path),
         termination=_parse_termination(state),
         visitor=client if visitor == "-" else visitor,
+        is_draining=is_draining,
     )
 
 

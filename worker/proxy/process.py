@@ -14,7 +14,7 @@ import shutil
 import signal
 import socket
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
@@ -123,7 +123,9 @@ class HAProxyProcesses:
                 path.parent.mkdir(exist_ok=True, mode=0o700)
                 path.write_bytes(data)
 
-    async def start_and_drain_previous(self, descriptors: Mapping[str, int]) -> None:
+    async def start_and_drain_previous(
+        self, descriptors: Mapping[str, int], before_drain: Callable[[], Awaitable[None]]
+    ) -> None:
         """Start a process with the current files, then drain the old one. If this raises Unavailable, the old one stays active."""
         with ExitStack() as stack:
             listeners = {"ADMIN": self._listen_unix(_PENDING_SOCKET)}
@@ -143,6 +145,7 @@ class HAProxyProcesses:
                 child.kill()
                 child.wait()
                 raise Unavailable(await output.first_alert()) from None
+        await before_drain()
         (self._directory / _PENDING_SOCKET).rename(self._directory / f"{child.pid}.sock")
         if old_pid := self.pid:
             self._switch_internal_sockets()

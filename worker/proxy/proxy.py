@@ -28,8 +28,11 @@ from worker.proxy import isolation
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.failures.monitor import RequestFailureMonitor
 from worker.proxy.health import ProxyHealth
-from worker.proxy.layout import BACKENDS_FILE
+from worker.proxy.history.counters import RouteRequestCounters
+from worker.proxy.history.notable import NotableRequestLog
+from worker.proxy.layout import BACKENDS_FILE, NOTABLE_REQUESTS_FILE
 from worker.proxy.loader import ProxyConfigLoader, log_new_route_errors
+from worker.proxy.log_records import RequestRecord
 from worker.proxy.plan import ProxyConfigPlan, ProxyInputs, is_localhost_only
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.servers import ProxyServers
@@ -100,7 +103,9 @@ class WebProxy:
         self._sockets = network.proxy_sockets
         self._changed = network.ingress_changed
         self.processes = HAProxyProcesses(directory, self._on_process_exit)
-        self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log)
+        self.counters = RouteRequestCounters(self.processes)
+        self.notable_requests = NotableRequestLog(ca_dir / NOTABLE_REQUESTS_FILE)
+        self.loader = ProxyConfigLoader(self.processes, self._sockets, ca_dir, access_log, self.counters)
         self.traffic = ProxyTraffic(self.processes)
         self.failures = RequestFailureMonitor(self.processes)
         self.health = ProxyHealth(self.processes, ca_dir, self._changed.set)
@@ -155,12 +160,14 @@ class WebProxy:
     async def start_up(self) -> None:
         """Adopt the process, sockets and server state of a previous daemon."""
         self.health.load()
+        await self.notable_requests.load()
         try:
             await self.processes.adopt_running()
             if self.processes.pid:
                 self._sockets.adopt(self.processes.pid)
                 await self._servers.adopt()
                 self.loader.adopt()
+                await self.counters.adopt()
         except Exception as error:  # noqa: BLE001 (the daemon must start, whatever state the proxy is in)
             log.warning("failed to adopt the running HAProxy, restarting it", error=str(error))
             self.processes.drain_active()
@@ -172,9 +179,16 @@ class WebProxy:
             group.create_task(
                 run_with_restarts("web connections", self._servers.release_removed_tasks), name="web connections"
             )
-            read_log = partial(self._access_log.run, self.failures.observe)
+            read_log = partial(self._access_log.run, self._observe_request)
             group.create_task(run_with_restarts("web access log", read_log), name="web access log")
             group.create_task(run_with_restarts("web failures", self.failures.run), name="web failures")
+            group.create_task(run_with_restarts("web counters", self.counters.run), name="web counters")
+            group.create_task(run_with_restarts("web requests", self.notable_requests.run), name="web requests")
+
+    def _observe_request(self, record: RequestRecord) -> None:
+        self.failures.observe(record)
+        self.counters.observe(record)
+        self.notable_requests.observe(record, self._access_log.names)
 
     async def _reconcile_forever(self) -> None:
         while True:
@@ -207,6 +221,8 @@ class WebProxy:
         sites = self._backends.assign(sites, forget=inputs is not None)
         self.traffic.set_services(sites, endpoints)
         self.failures.set_sites(sites)
+        self.counters.set_sites(sites)
+        self.notable_requests.set_sites(sites)
         self._access_log.update_names(sites, endpoints)
         tasks, weight_errors = isolation.compute_isolated_weights(sites, endpoints, mesh.can_reach)
         errors = weight_errors | errors
@@ -230,6 +246,7 @@ class WebProxy:
         await self.health.save_port()
         if not desired.sites and not self.health.port:
             if desired.inputs is not None or not self.processes.pid:
+                await self.counters.collect()
                 self._tear_down()
         else:
             opened_generation = None

@@ -190,6 +190,35 @@ core.register_action("no_response", { "tcp-res" }, function(txn)
   handle_missing_response(txn)
 end)
 
+local MAX_SLOW_LINES = 5 -- per second, backend and thread, so that long polling cannot flood the daemon
+local slow_lines = {}
+local slow_lines_second = 0
+
+local function admit_slow_line(backend, second)
+  if second ~= slow_lines_second then
+    slow_lines = {}
+    slow_lines_second = second
+  end
+  slow_lines[backend] = (slow_lines[backend] or 0) + 1
+  return slow_lines[backend] <= MAX_SLOW_LINES
+end
+
+-- Logs a slow response, or any response of a replaced process, whose counters are unreadable. log_records.py lists the fields.
+core.register_action("log_response", { "http-res" }, function(txn)
+  local now = txn.f:date(0, "ms")
+  local backend = txn.sf:be_name()
+  local stopping = txn.sf:stopping()
+  if stopping ~= "1" and not admit_slow_line(backend, now // 1000) then return end
+
+  local method = txn.sc:base64(txn.sf:capture_req_method():sub(1, 30))
+  local path = txn.sc:base64((txn:get_var("txn.path") or ""):sub(1, 2000))
+  local fields = {
+    now, "-", txn.sf:status(), 0, now - txn:get_var("txn.started_at"), backend, txn.sf:srv_name(), txn.sf:bc_dst(),
+    method, "-", path, "headers/--", "-", stopping,
+  }
+  txn:log(core.debug, table.concat(fields, " ")) -- other levels are copied to stderr
+end)
+
 -- Keeps HAProxy from compressing the response. The backend removes the header again.
 core.register_action("skip_compression", { "tcp-res" }, function(txn)
   if txn.sf:res_hdr("content-encoding") == "" then txn.http:res_add_header("content-encoding", "identity") end

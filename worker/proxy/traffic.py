@@ -9,7 +9,6 @@ from math import inf
 from common.errors import Unavailable
 from common.net.tcp_sockets import ESTABLISHED, read_own_connections
 from common.protocol.wire import ServiceEndpoint
-from worker.proxy.failures.totals import ReleaseRequestCounter
 from worker.proxy.process import HAProxyProcesses
 from worker.proxy.runtime_api import BACKEND_STATS
 from worker.proxy.sites import ProxySite
@@ -22,11 +21,9 @@ class ProxyTraffic:
         self._processes = processes
         self._sites: Sequence[ProxySite] = ()
         self._endpoints: Sequence[ServiceEndpoint] = ()
-        self.releases = ReleaseRequestCounter(processes)
 
     def set_services(self, sites: Sequence[ProxySite], endpoints: Sequence[ServiceEndpoint]) -> None:
         self._sites, self._endpoints = sites, endpoints
-        self.releases.set_sites(sites)
 
     async def server_counters(self) -> list[tuple[str, dict[str, str]]]:
         """Return HAProxy's per-server counters since its last start, each with its service's name."""

@@ -12,6 +12,8 @@ import { Notice } from "../ui/notice";
 import { now } from "../ui/time";
 import { runWithToast } from "../ui/toast";
 import { WebCharts } from "../usage/charts";
+import { RequestHistory } from "./history-charts";
+import { NotableRequests } from "./notable-requests";
 import {
   type Route,
   ROUTES_PATH,
@@ -70,6 +72,8 @@ export function RouteDetail({ routes, reload }: { routes: readonly Route[]; relo
       {routes.map((route) => (
         <RouteBackend key={route.ServiceID} route={route} />
       ))}
+      <RequestHistory address={first.Address} />
+      <NotableRequests key={first.Address} address={first.Address} />
     </>
   );
 }

@@ -14,23 +14,32 @@ interface Props {
   limit?: number;
   /** The minimum top of the scale when there is no limit, so that tiny values do not look large. */
   minScale: number;
+  /** Events to mark with a vertical line, such as deploys. */
+  marks?: readonly { at: number; label: string }[];
 }
 
 const [WIDTH, HEIGHT] = [300, 60];
 
-/** Returns SVG paths for the line and the area below it, with gaps for missing values. */
-function buildPaths(points: readonly Point[], top: number): { line: string; area: string } {
+/** Returns SVG paths for the line, the area below it and values without a neighbor, with gaps for missing values. */
+function buildPaths(points: readonly Point[], top: number): { line: string; area: string; dots: string } {
   const x = (index: number): number => Math.round((index / Math.max(points.length - 1, 1)) * WIDTH * 10) / 10;
   const y = (value: number): number => Math.round((HEIGHT - (value / top) * (HEIGHT - 2)) * 10) / 10;
-  let [line, area] = ["", ""];
+  let [line, area, dots] = ["", "", ""];
   points.forEach(({ value }, index) => {
     if (value === null) return;
     const startsSegment = index === 0 || points[index - 1]!.value === null;
     const endsSegment = index === points.length - 1 || points[index + 1]!.value === null;
     line += `${startsSegment ? "M" : "L"}${x(index)} ${y(value)}`;
+    if (startsSegment && endsSegment) dots += `M${x(index)} ${y(value)}h0`;
     area += `${startsSegment ? `M${x(index)} ${HEIGHT}` : ""}L${x(index)} ${y(value)}${endsSegment ? `V${HEIGHT}z` : ""}`;
   });
-  return { line, area };
+  return { line, area, dots };
+}
+
+/** Returns the horizontal position of the point whose interval contains the time. */
+function markPosition(points: readonly Point[], at: number): number {
+  const index = points.filter((point) => point.at <= at).length - 1;
+  return (Math.max(index, 0) / Math.max(points.length - 1, 1)) * WIDTH;
 }
 
 const timeFormat = new Intl.DateTimeFormat(undefined, { timeStyle: "short", hourCycle: "h23" });
@@ -61,10 +70,10 @@ function TimeAxis({ points }: Pick<Props, "points">) {
 }
 
 /** Renders a small chart of recent values, labeled with the latest value or the one under the pointer. */
-export function Chart({ title, points, format, limit, minScale }: Props) {
+export function Chart({ title, points, format, limit, minScale, marks = [] }: Props) {
   const [hovered, setHovered] = useState<number | null>(null);
   const top = Math.max(limit || minScale, ...points.map(({ value }) => value ?? 0));
-  const { line, area } = buildPaths(points, top);
+  const { line, area, dots } = buildPaths(points, top);
   const selected = points[hovered ?? points.length - 1];
   const value = selected?.value ?? null;
   const text = value === null ? "–" : format(value);
@@ -95,7 +104,13 @@ export function Chart({ title, points, format, limit, minScale }: Props) {
       >
         <path class="area" d={area} />
         <path class="grid" d={`M0 2H${WIDTH}M0 ${HEIGHT / 2 + 1}H${WIDTH}`} />
+        {marks.map(({ at, label }) => (
+          <path key={label} class="mark" d={`M${markPosition(points, at)} 0V${HEIGHT}`}>
+            <title>{label}</title>
+          </path>
+        ))}
         <path class="line" d={line} />
+        <path class="dots" d={dots} />
         {hovered !== null && (
           <path class="cross" d={`M${(hovered / Math.max(points.length - 1, 1)) * WIDTH} 0V${HEIGHT}`} />
         )}

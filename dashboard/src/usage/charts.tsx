@@ -67,7 +67,7 @@ export function formatRate(rate: number): string {
   return rate ? `${Math.max(1, Math.round(rate * 60))}/min` : "0";
 }
 
-const formatLatency = (seconds: number): string =>
+export const formatLatency = (seconds: number): string =>
   seconds < 1 ? `${Math.round(seconds * 1000)} ms` : `${seconds.toFixed(1)} s`;
 
 /** Charts the HTTP requests to a service's domains. */

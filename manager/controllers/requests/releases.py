@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 from common.model import Stack
-from common.model.stack import DEPLOYING
 from common.protocol.wire import LoadRequest, ReleaseMark
 from manager.controllers.runner import Controller
 from manager.dispatcher.request_counts import QueryLoads, mark_routes
 from manager.state.lookup import proxy_node_ids
 from manager.store.base import Store
 
-MIN_CHECK_INTERVAL = 0.5  # seconds
-CHECK_INTERVAL_SHARE = 0.02  # of the deploy's age, because one can wait for approval indefinitely
-
 
 class ReleaseCountController(Controller):
-    """Restarts the counts whenever a deploy has started another service's new version."""
+    """Restarts the counts whenever a deploy starts."""
 
     name = "request counts"
     kinds = (Stack,)
@@ -26,19 +22,14 @@ class ReleaseCountController(Controller):
         self._query_loads = query_loads
         self._sent: dict[str, dict[str, ReleaseMark]] = {}  # by stack ID
 
-    async def sync(self, key: str) -> float | None:
+    async def sync(self, key: str) -> None:
         view = self._store.view()
         stack = view.get(Stack, key)
         marks = mark_routes(view, stack) if stack else {}
         if stack is None or not marks:
             self._sent.pop(key, None)
-            return None
+            return
 
         if marks != self._sent.get(key):
             await self._query_loads(dict.fromkeys(proxy_node_ids(view), LoadRequest(releases=marks)))
             self._sent[key] = marks
-
-        revision = stack.current_revision
-        if revision.status != DEPLOYING:
-            return None
-        return max(MIN_CHECK_INTERVAL, CHECK_INTERVAL_SHARE * (view.now - revision.at).total_seconds())

@@ -6,19 +6,22 @@ from collections.abc import Iterable
 
 import msgspec
 
-from common.protocol.wire import UsageSample
+from common.protocol.wire import USAGE_INTERVAL, RouteSample, UsageSample
+from common.web.request_history import add_route_samples
 
-SAMPLE_INTERVAL, HOUR, DAY = 300, 3600, 86400  # seconds
+SAMPLE_INTERVAL = USAGE_INTERVAL
+HOUR, DAY = 3600, 86400  # seconds
 RETENTION_DAYS = 7
 
 
 class UsagePoint(msgspec.Struct, array_like=True):
-    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID."""
+    """Holds the average usage over `seconds` starting at `at`, by service ID and node ID, and the total requests by route."""
 
     at: int
     seconds: int = SAMPLE_INTERVAL
     services: dict[str, UsageSample] = {}
     nodes: dict[str, UsageSample] = {}
+    routes: dict[str, RouteSample] = {}
 
 
 def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]:
@@ -31,6 +34,7 @@ def resample_points(points: Iterable[UsagePoint], step: int) -> list[UsagePoint]
 
 
 def accumulate_usage_point(into: UsagePoint, point: UsagePoint, share: float = 1.0) -> None:
+    add_route_samples(into.routes, point.routes)
     for sums, samples in ((into.services, point.services), (into.nodes, point.nodes)):
         if not sums and share == 1.0:  # fast path, since there can be a thousand services
             sums.update(samples)
@@ -40,13 +44,13 @@ def accumulate_usage_point(into: UsagePoint, point: UsagePoint, share: float = 1
             sums[id] = (round(total[0] + cpu * share, 6), total[1] + int(memory * share), total[2] + int(third * share))
 
 
-def filter_usage_point(point: UsagePoint, services: frozenset[str] | None) -> UsagePoint:
-    """Restrict the point to `services` and drop its node data. None returns it unchanged."""
-    if services is None:
-        return point
-    return UsagePoint(
-        point.at, point.seconds, {id: sample for id, sample in point.services.items() if id in services}, {}
-    )
+def filter_usage_point(point: UsagePoint, keys: frozenset[str] | None) -> UsagePoint:
+    """Restrict the point to the service IDs and routes in `keys`. None selects all services and nodes."""
+    if keys is None:
+        return UsagePoint(point.at, point.seconds, point.services, point.nodes)
+    services = {id: point.services[id] for id in point.services.keys() & keys}
+    routes = {route: point.routes[route] for route in point.routes.keys() & keys}
+    return UsagePoint(point.at, point.seconds, services, routes=routes)
 
 
 def rescale_last_usage_point(points: list[UsagePoint], now: float) -> list[UsagePoint]:

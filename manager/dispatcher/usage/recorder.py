@@ -16,6 +16,7 @@ import structlog
 
 from common.fs.durable import write_file_atomically
 from common.protocol import wire
+from common.web.request_history import add_route_samples
 from manager.dispatcher.usage.points import (
     DAY,
     HOUR,
@@ -50,6 +51,9 @@ class UsageRecorder:
             self._unwritten.setdefault(report.at, UsagePoint(report.at)),
             UsagePoint(report.at, SAMPLE_INTERVAL, report.services, {node_id: report.node}),
         )
+        for at, samples in report.history.items():
+            if abs(self._clock() - at) <= DAY:
+                add_route_samples(self._unwritten.setdefault(at, UsagePoint(at)).routes, samples)
 
     async def load_recent_reporting_nodes(self) -> None:
         """Load which nodes reported shortly before this manager started, so that they are not counted twice."""
@@ -65,13 +69,13 @@ class UsageRecorder:
         finally:
             self._write(self._take_unwritten(int(self._clock()) + DAY))
 
-    async def read(self, since: int, step: int, services: frozenset[str] | None = None) -> list[UsagePoint]:
-        """Return the points that end after `since`, in steps of `step` seconds. `services` filters them unless it is None."""
+    async def read(self, since: int, step: int, keys: frozenset[str] | None = None) -> list[UsagePoint]:
+        """Return the points that end after `since`, in steps of `step` seconds. `filter_usage_point` applies `keys`."""
         unwritten = [*self._unwritten.values()]
-        return await asyncio.to_thread(self._read, since, step, services, unwritten)
+        return await asyncio.to_thread(self._read, since, step, keys, unwritten)
 
     def _read(
-        self, since: int, step: int, services: frozenset[str] | None, unwritten: Iterable[UsagePoint]
+        self, since: int, step: int, keys: frozenset[str] | None, unwritten: Iterable[UsagePoint]
     ) -> list[UsagePoint]:
         stored = (
             point
@@ -80,7 +84,7 @@ class UsageRecorder:
             for point in _read_points(self._day_file(day), since)
         )
         points = (point for source in (stored, unwritten) for point in source if point.at + point.seconds > since)
-        return resample_points((filter_usage_point(point, services) for point in points), step)
+        return resample_points((filter_usage_point(point, keys) for point in points), step)
 
     def _take_unwritten(self, until: int) -> list[UsagePoint]:
         """Pop the points that start before `until`. Reporters are kept longer: a reconnecting node resends an hour of reports."""

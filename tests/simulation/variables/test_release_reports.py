@@ -8,9 +8,9 @@ def release(laptop: Checkout, number: int) -> str:
     return laptop.shoal("up --wait")
 
 
-def test_stack_without_routes_is_reported_as_not_measured(laptop: Checkout) -> None:
-    assert "Requests: not measured" in release(laptop, 1)
-    assert "Requests: not measured" in laptop.shoal("status")
+def test_stack_without_routes_has_no_request_counts(laptop: Checkout) -> None:
+    assert "Requests" not in release(laptop, 1)
+    assert "Requests" not in laptop.shoal("status")
 
 
 def test_second_rollback_keeps_its_target_and_names_the_flag(laptop: Checkout) -> None:

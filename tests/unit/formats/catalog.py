@@ -182,6 +182,7 @@ import worker.network.wireguard.device
 import worker.network.wireguard.keys
 import worker.peers.manager_moves
 import worker.proxy.accesslog
+import worker.proxy.history.counters
 import worker.proxy.plan
 import worker.proxy.proxy
 import worker.proxy.sites
@@ -376,6 +377,7 @@ FILES: dict[str, Any] = {
     "sealed node keys": common.identity.identity.NodeSecretKeys,
     "stand-in certificate file": worker.membership.stand_in.StandInCertificate,
     "store location file": manager.recovery.migration.store_location.StoreLocation,
+    "proxy request counters file": worker.proxy.history.counters.CounterState,
     "usage history file": manager.dispatcher.usage.points.UsagePoint,
     "archived log description": worker.engine.container.log_archive.ArchivedTask,
     "container record file": worker.engine.container.record.ContainerRecord,

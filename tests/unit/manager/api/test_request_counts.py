@@ -25,7 +25,7 @@ async def stack(manager: Api) -> Stack:
     return next(iter(manager.store.view().all(Stack)))
 
 
-async def test_counts_restart_once_the_new_version_runs_without_a_write(manager: Api, stack: Stack) -> None:
+async def test_counts_start_only_with_the_deploy_and_without_a_write(manager: Api, stack: Stack) -> None:
     marks = []
 
     async def query_loads(requests: LoadRequests) -> dict[str, LoadReport]:
@@ -41,8 +41,7 @@ async def test_counts_restart_once_the_new_version_runs_without_a_write(manager:
     revision = manager.store.view().revision
     for _ in range(3):
         await controller.sync(stack.id)
-    deployed, started = marks
-    assert deployed < started
+    assert marks == [(stack.current_revision.at.timestamp(), 0)]
     assert manager.store.view().revision == revision
 
 

@@ -33,6 +33,7 @@ def test_generated_files_match_the_expected_output() -> None:
     texts = {name: data.decode() for name, data in files.items()}
     assert texts.pop("haproxy.cfg") == (Path(__file__).with_name("shop.cfg")).read_text()
     assert texts.pop("shoal.lua")
+    assert texts.pop("buckets").startswith("0:1 0\n0:2 1\n")
     assert texts == {
         "accounts/list": "",
         "pages/list": "",

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from common.protocol.wire import Usage, UsageSample
+from common.protocol.wire import RouteSample, Usage, UsageSample
 from manager.dispatcher.usage.points import (
     DAY,
     HOUR,
@@ -74,6 +74,19 @@ async def test_restarted_recorder_does_not_double_count(tmp_path: Path) -> None:
     restarted.add_report("a", usage_report(NOW, web=(1.0, 1, 1)))
     restarted.add_report("b", usage_report(NOW, web=(1.0, 1, 1)))
     assert [point.services for point in await restarted.read(0, SAMPLE_INTERVAL)] == [{"web": (2.0, 2, 2)}]
+
+
+async def test_requests_keep_their_interval_and_are_summed_by_downsampling(tmp_path: Path) -> None:
+    clock = Clock()
+    recorder = UsageRecorder(tmp_path, clock)
+    history = {at: {"shop": RouteSample(3, 1, {5: 2, 800: 1})} for at in (NOW, NOW + SAMPLE_INTERVAL)}
+    for node in ("a", "b", "a"):
+        recorder.add_report(node, Usage(at=NOW + HOUR, node=(0, 0, 0), history=history))
+    flush(recorder, NOW + DAY)
+    recorder._compact_files(NOW // DAY + 3)
+
+    points = await UsageRecorder(tmp_path, clock).read(0, HOUR, frozenset({"shop"}))
+    assert [point.routes for point in points] == [{"shop": RouteSample(12, 4, {5: 8, 800: 4})}, {}]
 
 
 def test_incomplete_interval_is_averaged_over_its_elapsed_part() -> None:

@@ -1,0 +1,118 @@
+"""Keeps the latest slow and failed requests of each route for a week, without their queries, headers, bodies or clients."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from common.fs.durable import ensure_private_dir, write_file_atomically
+from common.protocol.wire import USAGE_INTERVAL, NotableRequest
+from common.web.request_history import select_latest_requests
+from worker.proxy.accesslog import CLIENT_CLOSED_STATUS, AccessLogNameMap
+from worker.proxy.history.latency import SLOW_REQUEST_TIME
+from worker.proxy.log_records import RequestRecord
+from worker.proxy.sites import ProxySite
+
+MAX_REQUESTS_PER_ROUTE = 20  # slow ones, and as many failed ones
+MAX_PATH_LENGTH = 200  # characters
+RETENTION = 7 * 86400  # seconds
+
+log = structlog.get_logger()
+
+
+class NotableRequestLog:
+    """Holds the requests in memory. `run` saves them to `file` periodically, and when it is canceled."""
+
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._sites: dict[str, ProxySite] = {}  # by backend
+        self._requests: dict[tuple[str, bool], deque[NotableRequest]] = {}  # by route and whether they failed
+        self._has_changed = False
+
+    async def load(self) -> None:
+        with suppress(OSError, msgspec.DecodeError):
+            data = await asyncio.to_thread(self._file.read_bytes)
+            for request in msgspec.json.decode(data, type=list[NotableRequest]):
+                self._add(request)
+
+    def set_sites(self, sites: Iterable[ProxySite]) -> None:
+        self._sites = {site.name: site for site in sites}
+
+    def observe(self, record: RequestRecord, names: AccessLogNameMap) -> None:
+        site = self._sites.get(record.backend)
+        cause = _describe_cause(record)
+        if site is None or not cause:
+            return
+
+        request = NotableRequest(
+            at=record.finished_at,
+            route=site.route.host_path,
+            method=record.method,
+            path=record.path[:MAX_PATH_LENGTH],
+            status=CLIENT_CLOSED_STATUS if record.was_abandoned else record.status,
+            seconds=record.seconds,
+            service_id=record.service_id or site.pools[0].service_id,
+            task_id=names.tasks.get(record.task_address, ""),
+            cause=cause,
+        )
+        self._add(request)
+        self._has_changed = True
+
+    def list_latest(self, routes: Iterable[str]) -> list[NotableRequest]:
+        self._drop_expired()
+        keys = ((route, has_failed) for route in routes for has_failed in (False, True))
+        return select_latest_requests(request for key in keys for request in self._requests.get(key, ()))
+
+    async def run(self) -> None:
+        try:
+            while True:
+                await asyncio.sleep(USAGE_INTERVAL)
+                self._drop_expired()
+                if self._has_changed:
+                    await asyncio.to_thread(self._write, self._take_snapshot())
+        finally:
+            if self._has_changed:
+                self._write(self._take_snapshot())
+
+    def _add(self, request: NotableRequest) -> None:
+        key = request.route, request.has_failed
+        self._requests.setdefault(key, deque(maxlen=MAX_REQUESTS_PER_ROUTE)).append(request)
+
+    def _drop_expired(self) -> None:
+        oldest = time.time() - RETENTION
+        for key, requests in [*self._requests.items()]:
+            while requests and requests[0].at < oldest:
+                requests.popleft()
+                self._has_changed = True
+            if not requests:
+                del self._requests[key]
+
+    def _take_snapshot(self) -> list[NotableRequest]:
+        self._has_changed = False
+        return [request for requests in self._requests.values() for request in requests]
+
+    def _write(self, requests: list[NotableRequest]) -> None:
+        try:
+            ensure_private_dir(self._file.parent)
+            write_file_atomically(self._file, msgspec.json.encode(requests))
+        except OSError as error:
+            self._has_changed = True
+            log.warning("failed to save the slow and failed requests", reason=str(error))
+
+
+def _describe_cause(record: RequestRecord) -> str:
+    """Return why the request is listed, or "" for an ordinary one."""
+    if record.has_failed:
+        return record.proxy_error or "sent by the application"
+    if record.seconds <= SLOW_REQUEST_TIME:
+        return ""
+    if record.was_abandoned:
+        return "the client gave up waiting"
+    return "slow response" if record.is_response_start else ""
