@@ -49,14 +49,19 @@ class ManagerDialer:
         # jitter: a failed manager's workers all reconnect together
         await asyncio.sleep(self._backoff.delay * random.random())
         attempts: DialAttempts = {}
+        conn = None
         try:
-            while (conn := await self._dial_round(attempts)) is None:
-                self._backoff.next_delay()
-            self._backoff.next_delay()  # undone by reset_backoff
-            self._previous_manager = conn.address
-            return conn
-        finally:
+            while conn is None:
+                conn = await self._dial_round(attempts)
+                self._backoff.next_delay()  # after a success, reset_backoff undoes this
             await _cancel_attempts(attempts.values())
+        except BaseException:
+            await _cancel_attempts(attempts.values())
+            if conn is not None:
+                await conn.close()
+            raise
+        self._previous_manager = conn.address
+        return conn
 
     async def _dial_round(self, attempts: DialAttempts) -> ManagerConnection | None:
         """Dial each manager with no attempt in progress, then back off. Return the first connection made meanwhile, if any."""

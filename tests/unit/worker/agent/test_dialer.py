@@ -120,3 +120,20 @@ async def test_canceled_dial_leaves_no_tasks_running(monkeypatch: pytest.MonkeyP
     dialing.cancel()
     assert isinstance((await asyncio.gather(dialing, return_exceptions=True))[0], asyncio.CancelledError)
     assert [task for task in asyncio.all_tasks() if task is not asyncio.current_task()] == []
+
+
+async def test_dial_closes_its_connection_if_it_is_cancelled_while_it_stops_other_attempts() -> None:
+    closed: list[str] = []
+
+    async def connect(address: str, limit: float) -> Any:
+        if address != LOCAL_MANAGER:
+            return FakeLink(address, closed)
+        try:
+            return await asyncio.Event().wait()
+        finally:
+            dialing.cancel()
+
+    dialing = asyncio.create_task(ManagerDialer(lambda: [LOCAL_MANAGER, "a:1"], connect).dial())
+    with pytest.raises(asyncio.CancelledError):
+        await dialing
+    assert closed == ["a:1"]
