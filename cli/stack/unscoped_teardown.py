@@ -52,7 +52,8 @@ def delete_volumes_by_name(client: DaemonClient, stack: str, removal: LimitedRem
     steps: list[Step] = []
     prune = f"shoal volume prune --filter label={STACK_LABEL}={stack}"
     notes = [f"keeping any anonymous volumes, because the managers run an older release: to delete them, run `{prune}`"]
-    for name in removal.deleted:
+    owned = [name for name in removal.deleted if _find_volume_stack(client, name) == stack]
+    for name in owned:
         try:
             client.delete(object_path("shoal/v1/cluster/volumes", name))
         except ApiError as error:
@@ -62,9 +63,18 @@ def delete_volumes_by_name(client: DaemonClient, stack: str, removal: LimitedRem
             steps.append({"Kind": "volume", "Name": name, "Action": "remove"})
 
     existing = fetch_cluster_volumes(client) or {}
-    if kept := [name for name in removal.kept if name in existing]:
+    if kept := [name for name in (*removal.kept, *removal.deleted) if name in existing and name not in owned]:
         notes.append(describe_kept_named_volumes(kept))
     return {"Name": stack, "Changed": bool(steps), "Steps": steps, "Notes": notes}
+
+
+def _find_volume_stack(client: DaemonClient, name: str) -> str | None:
+    """Return the stack that created the volume, if the connected node has it. Nodes do not check that in a deletion by name."""
+    try:
+        labels: dict[str, str] = client.get(object_path("volumes", name)).get("Labels") or {}
+    except ApiError:
+        return None
+    return labels.get(STACK_LABEL)
 
 
 def _list_users(volume: str, services: list[Service]) -> list[str]:

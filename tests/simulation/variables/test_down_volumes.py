@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from cli.stack import unscoped_teardown
 from common.model import Volume
 from manager.api import stack_removal, volumes
 from tests.simulation.variables.checkout import Checkout
@@ -79,5 +80,7 @@ def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
 
     monkeypatch.setattr(stack_removal.StackRemovalRequest, "scope", None)
     monkeypatch.setattr(volumes, "_remove_volume", remove_by_name)
-    assert "volume rm --cluster shop_dumps shop_reports" in laptop.shoal("down -v")
-    assert requests == {"shop_rows", "shop_socket"}
+    creators = {"shop_rows": "shop", "shop_socket": "blog"}
+    monkeypatch.setattr(unscoped_teardown, "_find_volume_stack", lambda client, name: creators[name])
+    assert "volume rm --cluster shop_dumps shop_reports shop_socket" in laptop.shoal("down -v")
+    assert requests == {"shop_rows"}
