@@ -172,8 +172,10 @@ def node_json(node: Node, error: str = "") -> Json:
         "certified_until": EPOCH,
         "respecified_at": 0,
     }
-    if caller.current_caller().role == caller.DEPLOY:  # the errors include other stacks' routes
-        description = replace(node.description, raw_config_errors={}, route_errors={}, suspected_routes={})
+    if caller.current_caller().role == caller.DEPLOY:  # these include other stacks' routes and paths
+        description = replace(
+            node.description, raw_config_errors={}, route_errors={}, suspected_routes={}, host_paths={}
+        )
         node = replace(node, description=description)
     raw = to_json(replace(node, attached_containers=[], attachments=[], failed_checks=[], **internal))
     raw["Spec"] = to_json(node.spec)

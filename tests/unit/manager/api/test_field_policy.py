@@ -133,7 +133,9 @@ async def test_proxy_errors_are_hidden_from_viewers_and_other_stacks(manager: Ap
     await manager.post("/services/create", merge(BASE_SPEC, {"Web": [{"Host": HOST, "Raw": ["x"]}]}))
     (node,) = manager.store.view().all(Node)
     errors = {HOST: f"unknown keyword {SECRET}"}
-    description = replace(node.description, raw_config_errors=errors, route_errors=errors)
+    description = replace(
+        node.description, raw_config_errors=errors, route_errors=errors, host_paths={f"/srv/{HOST}": ""}
+    )
     await manager.store.commit([PutObject(replace(node, description=description))])
     assert SECRET in str(await manager.get("/shoal/v1/cluster/web"))
     assert not [text for text in await viewer_responses(manager) if SECRET in text]
