@@ -237,7 +237,8 @@ class _DeployPlanner:
         self._skipped = skipped
         self._live = live
         self._view, self.planned_view = view, UncommittedChangesView(view)
-        compose_mode = any(runtime_policy(spec.labels).is_deployed_with_project for spec in services.values())
+        policies = [runtime_policy(spec.labels) for spec in services.values()]  # empty if all services have errors
+        compose_mode = not policies or any(policy.is_deployed_with_project for policy in policies)
         for key, request in translated.networks.items():
             self._plan_object(
                 f"networks.{key}",

@@ -12,6 +12,7 @@ from common.model import Deployment, GitOpsSource, Network, PinnedImage, Secret,
 from manager.stacks.builds import queue_commit, start_attempt
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.gitops import enable_gitops_sync, plan_commit_deploy
+from manager.stacks.plan import DeployRejected
 from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
@@ -334,3 +335,12 @@ def test_tasks_with_a_stale_image_are_replaced_once() -> None:
     assert live_task_ids(cluster)["shop_web"].isdisjoint(before)
     assert cluster.view.find(Service, "name", "shop_web")[0].spec.task_template.container_spec.image == "app:latest"
     assert not plan(cluster, stale).plan.changed
+
+
+def test_invalid_service_causes_no_error_about_its_network() -> None:
+    cluster = two_node_cluster()
+    web = {"image": "busybox", "deploy": RUN_ONCE_DEPLOY}
+    deploy_and_settle(cluster, Deployment(project={"services": {"web": web}}))
+    with pytest.raises(DeployRejected, match="soon") as rejected:
+        deploy_and_settle(cluster, Deployment(project={"services": {"web": {**web, "stop_grace_period": "soon"}}}))
+    assert "network" not in str(rejected.value)
