@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from tests.harness.daemon import Daemon
 from tests.harness.failing_site import failing_site_project, visit_front_page
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
+from worker.network.services.closed_flows import CLOSED_FLOW_TIMEOUT
 
 SHOP_ROUTE = {"Host": "shop.example.com", "Port": 80}
 
@@ -218,3 +220,23 @@ def test_variable_that_breaks_every_request_is_reported_until_corrected(shoald: 
             assert shoald.shoal("status", "shop").returncode == 0
     finally:
         shoald.shoal("down", "-f", str(file))
+
+
+def closed_flow_timeouts(pid: int, task_address: str) -> list[int]:
+    """Return the remaining seconds of each closed flow to the task, in the namespace of a process."""
+    flows = (line.split() for line in Path(f"/proc/{pid}/net/nf_conntrack").read_text().splitlines())
+    return [int(flow[4]) for flow in flows if flow[5] in ("TIME_WAIT", "CLOSE") and f"dst={task_address}" in flow]
+
+
+def test_conntrack_forgets_the_connections_of_posts(shoald: Daemon, services: Services) -> None:
+    create_web_service(services, "shop", SHOP_ROUTE)
+    until_tasks_respond(shoald, 1)
+    (task,) = services.running("shop")
+    address = task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0]
+
+    def post_and_read_timeouts(pid: int) -> list[int]:
+        curl(shoald, "https://shop.example.com/", "-dx")
+        return closed_flow_timeouts(pid, address)
+
+    for pid in (shoald.process.pid, task["Status"]["ContainerStatus"]["PID"]):
+        assert max(until(partial(post_and_read_timeouts, pid), "a closed flow")) <= CLOSED_FLOW_TIMEOUT

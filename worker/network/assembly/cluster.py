@@ -181,7 +181,7 @@ class ClusterNetworkManager:
         backends = [backend for endpoint in endpoints if _uses_ingress(endpoint) for backend in endpoint.backends]
         local = network.node_addresses if network is not None and network.node_addresses else ()
         return IngressMesh(
-            interface=network.options.interface if network is not None and local else "",
+            interface=network.options.interface if network is not None and (local or backends) else "",
             host_addresses=tuple(str(address.ip) for address in local),
             relays_ipv6=network is not None and IPV6_RELAY_LABEL in network.model.spec.labels,
             local_tasks=frozenset(a for b in backends if b.node_id == node_id for a in backend_addresses(b)),

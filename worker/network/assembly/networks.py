@@ -237,6 +237,7 @@ class LocalNetworkManager:
         self._stack.callback(self._dns.resolver.close)
         group = self._group = await self._stack.enter_async_context(asyncio.TaskGroup())
         self.preserves_client_ip = await self._threads.run(return_path.is_return_path_supported)
+        await self._ingress.probe_kernel()
         self._records.create_directories()
         await self._dns.resolver.adopt_running_resolver()
         loops: tuple[tuple[Callable[[], Awaitable[None]], str], ...] = (

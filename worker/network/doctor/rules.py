@@ -69,7 +69,7 @@ class NftRuleChecks:
                 read=lambda resource=resource, interface=interface: _return_path_facts(  # type: ignore[misc]
                     resource, installed=return_path.has_return_path_rules(interface)
                 ),
-                repair=partial(self.sandboxes.install_ingress_return_path, record),
+                repair=partial(self.sandboxes.prepare_for_ingress, record),
             )
 
     async def rebuild(self) -> None:

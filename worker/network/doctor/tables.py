@@ -25,8 +25,9 @@ _GET_GENERATION = 10 << 8 | 16  # NFT_MSG_GETGEN in the nftables subsystem
 _GET_TABLE = 10 << 8 | 1  # NFT_MSG_GETTABLE
 _INET_FAMILY = 1
 _TABLE_NAME_ATTRIBUTE = 1
-_BLOCK = re.compile(r"(table|chain|set|map) (.+) {")
+_BLOCK = re.compile(r"(table|chain|set|map|ct timeout) (.+) {")
 _ELEMENTS = "elements = {"
+_TIMEOUT_POLICY = "policy = {"  # includes the namespace's own timeouts, which an administrator may have changed
 
 
 def desired_nft_state(table: NftTable) -> Facts:
@@ -84,7 +85,7 @@ def parse_nft_listing(listing: str, table: NftTable) -> dict[CheckedNetworkResou
             for element in line.removeprefix(_ELEMENTS).removesuffix("}").split(","):
                 key, _, value = element.strip().partition(" : ")
                 facts[CheckedNetworkResource("", f"element {key} of {block} in {label}")] = value
-        elif line not in ("", "}"):
+        elif line not in ("", "}") and not line.startswith(_TIMEOUT_POLICY):
             number += 1
             facts[CheckedNetworkResource("", f"line {number} of {block} in {label}")] = f"`{line}`"
     return facts

@@ -38,7 +38,7 @@ from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.gratuitous_arp import announce_mac
 from worker.network.sandbox import plumbing
 from worker.network.sandbox.plumbing import DefaultRoute, SandboxInterfaceSpec
-from worker.network.services import bound_ports, return_path
+from worker.network.services import bound_ports, closed_flows, return_path
 
 log = structlog.get_logger()
 
@@ -272,7 +272,7 @@ class NetworkSandboxes:
         """Restore DNS and the return path. Errors are only logged: a container that broke its namespace must not block daemon startup."""
         try:
             await self.dns.start_serving(record)
-            await self.install_ingress_return_path(record)
+            await self.prepare_for_ingress(record)
         except (ShoalError, OSError) as error:
             log.warning("failed to restore container DNS or return path", container=record.id, error=str(error))
 
@@ -328,7 +328,7 @@ class NetworkSandboxes:
             # nft and subprocesses block, so they must stay off the serial thread.
             sockets = await self.threads.run(build, undo=_close_dns_sockets, serial=not (dns or users))
             await self.dns.start_serving(record, sockets)
-            await self.install_ingress_return_path(record)
+            await self.prepare_for_ingress(record)
         await self.publisher.retarget_forwards(record.ports, {}, self._forward_targets(record))
         self._ready.add(record.id)
 
@@ -339,14 +339,13 @@ class NetworkSandboxes:
                 if record.id in self._ready and self._network(endpoint).model.spec.ingress:
                     yield record, self.records.namespace_path(record.id), endpoint.interface
 
-    async def install_ingress_return_path(self, record: SandboxRecord) -> None:
-        """Install the return path rules on the ingress interface, if the kernel supports them, so that the task sees real client IPs."""
+    async def prepare_for_ingress(self, record: SandboxRecord) -> None:
+        """Prepare a sandbox on the ingress network for connections from the proxy and from published ports."""
         for endpoint in record.endpoints:
             if self._network(endpoint).model.spec.ingress:
-                install = partial(
-                    return_path.install_return_path_rules, self.records.namespace_path(record.id), endpoint.interface
-                )
-                await self.threads.run(install)
+                path = self.records.namespace_path(record.id)
+                await self.threads.run(partial(return_path.install_return_path_rules, path, endpoint.interface))
+                await self.threads.run(partial(closed_flows.shorten_task_timeouts, path))
 
     async def forward_ingress_port(self, container_id: str, listener: TcpSocket) -> None:
         path = self.records.namespace_path(container_id)

@@ -17,7 +17,7 @@ from worker.network.firewall.ports import WILDCARD_ADDRESSES, HostPortReservatio
 from worker.network.kernel import conntrack
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft import NftContext
-from worker.network.services import balance
+from worker.network.services import balance, closed_flows
 from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
 
 log = structlog.get_logger()
@@ -40,6 +40,10 @@ class IngressPorts:
         self._nft = NftContext()
         self._applied: dict[LoadBalancerFrontend, Backends] | None = None
         self._mesh = IngressMesh()
+        self._has_timeout_policies = False
+
+    async def probe_kernel(self) -> None:
+        self._has_timeout_policies = await self._threads.run(closed_flows.has_timeout_policies)
 
     async def set_ports(self, desired: dict[LoadBalancerFrontend, Backends], mesh: IngressMesh) -> None:
         """Apply the full set of ports. Rules from a previous daemon stay in place until the first call.
@@ -51,15 +55,24 @@ class IngressPorts:
         desired = {front: backends for front, backends in available.items() if backends or front in self._reserved}
         before = self._applied or {}
         if self._applied is None:
-            self._nft.replace_nat_table(self._table, partial(ingress_table_script, desired, mesh))
+            self._nft.replace_nat_table(self._table, partial(self._render_table, desired, mesh))
         else:
             script = balance.snat_update_script(self._table, self._mesh, mesh)
             script += balance.nft_frontend_update_script(self._table, before, desired)
+            if self._has_timeout_policies and mesh.interface != self._mesh.interface:
+                script += closed_flows.rule_script(self._table, mesh.interface)
             if script:
                 self._nft.apply(script)
         self._applied, self._mesh = desired, mesh
         fresh = {front: backends for front, backends in desired.items() if not before.get(front)}
         await self._flush_flows(balance.removed_backend_addresses(before, desired), fresh)
+
+    def _render_table(self, frontends: Mapping[LoadBalancerFrontend, Backends], mesh: IngressMesh, table: str) -> str:
+        script = ingress_table_script(frontends, mesh, table)
+        if self._has_timeout_policies:
+            script += closed_flows.policy_script(table)
+            script += closed_flows.rule_script(table, mesh.interface)
+        return script
 
     async def _flush_flows(self, removed: Collection[str], routed: Mapping[LoadBalancerFrontend, Backends]) -> None:
         """Delete outdated conntrack flows, so that a continuous UDP sender reaches the port's current backends."""
@@ -80,11 +93,11 @@ class IngressPorts:
         """Return the desired table of service ports, or None before the first `set_ports`."""
         if self._applied is None:
             return None
-        return NftTable(self._table, ingress_table_script(self._applied, self._mesh, self._table))
+        return NftTable(self._table, self._render_table(self._applied, self._mesh, self._table))
 
     async def repair(self) -> None:
         if self._applied is not None:
-            self._nft.replace_nat_table(self._table, partial(ingress_table_script, self._applied, self._mesh))
+            self._nft.replace_nat_table(self._table, partial(self._render_table, self._applied, self._mesh))
             await self._flush_flows((), self._applied)
 
     def _reserve_ports(self, desired: Iterable[LoadBalancerFrontend], mesh: IngressMesh) -> None:
