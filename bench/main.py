@@ -75,6 +75,7 @@ BENCHMARKS = (
     "one_off",
     "web",
     "many_routes",
+    "web_posts",
     "failing_site",
     "cp",
     "log_search",

@@ -32,6 +32,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "failing_site": (*_NODE_PROGRAMS, "haproxy", "curl"),
     "many_routes": (*_NODE_PROGRAMS, "haproxy", "curl"),
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
+    "web_posts": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
     "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"),

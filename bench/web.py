@@ -61,7 +61,7 @@ def main() -> Iterator[BenchResult]:
     with run_shoald() as (peer, daemon):
         directory = _deploy_site(peer.client, daemon)
         with _run_baseline_proxy(daemon, directory, _task_addresses(peer.client)):
-            poll_until(lambda: _is_serving(daemon, BASELINE_PORT))
+            poll_until(lambda: is_serving(daemon, BASELINE_PORT))
             yield _compare_rates(daemon, "web_kept_per_s", "-k", "-c8", "-n2000")
             yield _compare_rates(daemon, "web_one_client_per_s", "-k", "-c1", "-n300")
             yield _compare_rates(daemon, "web_new_per_s", "-c8", "-n60")
@@ -80,9 +80,9 @@ def _deploy_site(client: ApiClient, daemon: Daemon) -> Path:
     (directory / "form").write_text("order=1")
     (directory / "task.cfg").write_text(_TASK_CONFIG)
 
-    client.post("/services/create", _service_spec(directory))
+    client.post("/services/create", service_spec(directory))
     poll_until(lambda: len(_task_addresses(client)) == TASKS)
-    poll_until(lambda: _is_serving(daemon, SHOAL_PORT))
+    poll_until(lambda: is_serving(daemon, SHOAL_PORT))
     return directory
 
 
@@ -99,7 +99,7 @@ def _run_previous_release() -> Iterator[Daemon]:
 
 def _compare_releases(current: Daemon, previous: Daemon, name: str, *options: str) -> Iterator[BenchResult]:
     options = ("-k", "-c8", f"-n{REQUESTS}", *options)
-    for suffix, unit, measure in (("per_s", "1/s", _request_rate), ("cpu_us", "µs", _cpu_per_request)):
+    for suffix, unit, measure in (("per_s", "1/s", request_rate), ("cpu_us", "µs", _cpu_per_request)):
         measurements = (partial(measure, daemon, SHOAL_PORT, "", *options) for daemon in (current, previous))
         ours, theirs = interleaved_medians(ROUNDS, *measurements)
         yield BenchResult(name=f"{name}_{suffix}", value=ours, unit=unit, peer=PREVIOUS_RELEASE, peer_value=theirs)
@@ -107,12 +107,12 @@ def _compare_releases(current: Daemon, previous: Daemon, name: str, *options: st
 
 def _cpu_per_request(daemon: Daemon, port: int, path: str, *options: str) -> float:
     """Return the proxy's CPU time per request, in microseconds."""
-    before = _proxy_cpu_nanoseconds(daemon)
-    _request_rate(daemon, port, path, *options)
-    return (_proxy_cpu_nanoseconds(daemon) - before) / 1000 / REQUESTS
+    before = proxy_cpu_nanoseconds(daemon)
+    request_rate(daemon, port, path, *options)
+    return (proxy_cpu_nanoseconds(daemon) - before) / 1000 / REQUESTS
 
 
-def _proxy_cpu_nanoseconds(daemon: Daemon) -> int:
+def proxy_cpu_nanoseconds(daemon: Daemon) -> int:
     pids = (socket.stem for socket in daemon.state.glob("web/[0-9]*.sock"))
     threads = (file for pid in pids for file in Path("/proc", pid).glob("task/*/schedstat"))
     return sum(int(file.read_text().split()[0]) for file in threads)
@@ -120,12 +120,12 @@ def _proxy_cpu_nanoseconds(daemon: Daemon) -> int:
 
 def _compare_rates(daemon: Daemon, name: str, *options: str, path: str = "") -> BenchResult:
     ours, theirs = interleaved_medians(
-        ROUNDS, *(lambda port=port: _request_rate(daemon, port, path, *options) for port in (SHOAL_PORT, BASELINE_PORT))
+        ROUNDS, *(lambda port=port: request_rate(daemon, port, path, *options) for port in (SHOAL_PORT, BASELINE_PORT))
     )
     return BenchResult(name=name, value=ours, unit="1/s", peer="haproxy by hand", peer_value=theirs)
 
 
-def _request_rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
+def request_rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
     """Return the responses per second. Raises RuntimeError if any request fails."""
     command = daemon.inside("ab", "-q", *options, "-H", f"Host: {HOST}", f"https://127.0.0.1:{port}/{path}")
     output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
@@ -135,7 +135,7 @@ def _request_rate(daemon: Daemon, port: int, path: str, *options: str) -> float:
     return float(rate[1])
 
 
-def _is_serving(daemon: Daemon, port: int) -> bool:
+def is_serving(daemon: Daemon, port: int) -> bool:
     url = f"https://{HOST}:{port}/"
     command = daemon.inside("curl", "-sk", "--connect-to", "::127.0.0.1:", "-H", f"Host: {HOST}", url)
     return subprocess.run(command, capture_output=True, check=False).stdout == b"small"
@@ -161,7 +161,7 @@ def _task_addresses(client: ApiClient) -> list[str]:
     return [task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0] for task in running]
 
 
-def _service_spec(directory: Path) -> dict[str, Any]:
+def service_spec(directory: Path) -> dict[str, Any]:
     """Return a service whose tasks run this machine's HAProxy through bind mounts."""
     places = {"/usr": "/usr", "/lib": "/usr/lib", "/lib64": "/usr/lib64", "/bench": str(directory)}
     mounts = [{"Type": "bind", "Target": to, "Source": at, "ReadOnly": True} for to, at in places.items()]

@@ -108,18 +108,54 @@ async def test_only_safe_requests_use_idle_connections(testbed: ProxyTestbed, ta
     assert task.connections < len(task.paths)
 
 
-async def test_new_tls_connection_keeps_its_server_name(testbed: ProxyTestbed, task: FailingTask) -> None:
-    names: set[str | None] = set()
+@pytest.fixture
+async def tls_server_names(testbed: ProxyTestbed, task: FailingTask) -> AsyncIterator[list[str | None]]:
+    """Route to the task over TLS, and provide the server name of each handshake."""
+    names: list[str | None] = []
     certificate = testbed.directory / "task.pem"
     certificate.write_bytes(make_placeholder_certificate(HOST))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
-    context.sni_callback = lambda _socket, name, _context: names.add(name)
+    context.sni_callback = lambda _socket, name, _context: names.append(name)
 
     async with await asyncio.start_server(task.serve, TASK_ADDRESS, 8443, ssl=context):
         await route_to_task(testbed, WebRoute(host=HOST, port=8443, protocol="https"))
-        assert await send("--http2", "/", "/close-if-idle -dx", "/close -dx") == [200, 200, 502]
-    assert names == {HOST}
+        yield names
+
+
+@each_http_version
+@pytest.mark.parametrize("failing", ["/close -dx", "/close -dx -HExpect:100-continue", "/hints -dx"])
+async def test_unsafe_request_reuses_a_tls_connection_and_runs_once(
+    testbed: ProxyTestbed, task: FailingTask, tls_server_names: list[str | None], version: str, failing: str
+) -> None:
+    assert await send(version, *["/ -dx"] * 5, failing) == [*[200] * 5, 502]
+    assert len(task.paths) == 6
+    assert len(tls_server_names) < 5
+    assert set(tls_server_names) == {HOST}
+    assert await logged_errors(testbed, 1) == [(502, CLOSED)]
+
+
+@each_http_version
+async def test_interrupted_upload_to_a_tls_task_runs_once(
+    testbed: ProxyTestbed, task: FailingTask, tls_server_names: list[str | None], version: str
+) -> None:
+    upload = testbed.directory / "upload"
+    upload.write_bytes(bytes(20 << 20))
+    await send(version, "/", "/", f"/reset -T{upload}")
+    assert task.paths.count("/reset") == 1
+    assert await logged_errors(testbed, 1) == [(502, CLOSED)]
+
+
+@each_http_version
+async def test_unsafe_request_reuses_an_h2c_connection_and_runs_once(
+    testbed: ProxyTestbed, task: FailingTask, version: str
+) -> None:
+    async with await asyncio.start_server(task.serve_http2, TASK_ADDRESS, 8082):
+        await route_to_task(testbed, WebRoute(host=HOST, port=8082, protocol="h2c"))
+        assert await send(version, *["/ -XPOST"] * 5, "/close -dx") == [*[200] * 5, 502]
+    assert len(task.paths) == 6
+    assert task.connections < 5
+    assert await logged_errors(testbed, 1) == [(502, CLOSED)]
 
 
 @each_http_version

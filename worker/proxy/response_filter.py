@@ -1,8 +1,8 @@
-"""Renders the Lua filter that responds with 502 when HAProxy 2.6 aborts an unsafe request. It performs no I/O.
+"""Renders the Lua filter that responds with 502 when HAProxy aborts an unsafe request. It performs no I/O.
 
-The action `no_response` (worker/proxy/retries.py) is not enough on this version. It does not run after a failed write or an interim
-response, and while its rule waits, HAProxy can forward the task's close to a client that is still uploading. A filter runs at the end
-of every request, before the client's stream is closed.
+The action `no_response` (worker/proxy/retries.py) is not enough on version 2.6, or on a reused connection. It does not run after a
+failed write or an interim response, and while its rule waits, HAProxy can forward the task's close to a client that is still
+uploading. A filter runs at the end of every request, before the client's stream is closed.
 
 * A filter is expensive and interferes with retries, so the frontend selects the requests that get it, in `txn.filtered`.
 * HAProxy logs only some of these aborts, so the filter writes the log line itself.
@@ -17,17 +17,33 @@ from worker.proxy import log_records
 from worker.proxy.plan import ProxyConfigPlan
 from worker.proxy.version import FULL_SUPPORT_VERSION, HAProxyVersion
 
+FILTER_DECLARATION = "  filter lua.no_response"
 IS_FILTERED = "{ var(txn.filtered) -m bool }"
 IS_GRPC = "{ req.hdr(content-type),field(1,+;) -m str application/grpc }"
 _FIRST_UNFILTERED_VERSION = HAProxyVersion(2, 8)
 _IMPLICIT_FILTER_KEYWORDS = {"compression", "cache-use", "cache-store", "use-fcgi-app"}
 
 
+def reuses_connections(route: WebRoute) -> bool:
+    """Return whether the route's unsafe requests reuse connections to its tasks."""
+    return route.protocol in ("https", "h2c")
+
+
 def is_needed(plan: ProxyConfigPlan) -> bool:
+    return _filters_all_routes(plan) or any(filters_route(plan, site.route) for site in plan.sites)
+
+
+def filters_route(plan: ProxyConfigPlan, route: WebRoute) -> bool:
+    if plan.haproxy_version < FULL_SUPPORT_VERSION or not _supports_route(route):
+        return False
+    return _filters_all_routes(plan) or reuses_connections(route)
+
+
+def _filters_all_routes(plan: ProxyConfigPlan) -> bool:
     return FULL_SUPPORT_VERSION <= plan.haproxy_version < _FIRST_UNFILTERED_VERSION
 
 
-def supports_route(route: WebRoute) -> bool:
+def _supports_route(route: WebRoute) -> bool:
     """Return False if the route's raw configuration implies a filter, which HAProxy rejects next to a declared one."""
     return all(_IMPLICIT_FILTER_KEYWORDS.isdisjoint(line.split()) for line in route.haproxy_config)
 
@@ -47,5 +63,6 @@ def frontend_rules(plan: ProxyConfigPlan) -> Iterator[str]:
 
 
 def backend_rules(plan: ProxyConfigPlan) -> Iterator[str]:
-    if is_needed(plan):
-        yield "  filter lua.no_response"
+    """Yield the rules of a backend that never reuses a connection."""
+    if _filters_all_routes(plan):
+        yield FILTER_DECLARATION

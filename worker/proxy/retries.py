@@ -3,10 +3,11 @@
 If a task closes a connection without a response, HAProxy assumes that the connection was idle. It logs nothing, and makes the
 client repeat the request: it closes a reused HTTP/1.1 connection, or sends REFUSED_STREAM over HTTP/2. No setting turns that off.
 
-* The Lua action `no_response` runs just before that decision, and responds with 502 instead. On HAProxy 2.6, unsafe requests
-  use worker/proxy/response_filter.py.
+* The Lua action `no_response` runs just before that decision, and responds with 502 instead. Some unsafe requests
+  need worker/proxy/response_filter.py.
 * A request that cannot be retried gets a new connection, so that it never meets a task that is closing an idle one. HAProxy has no
   rule for this either, but it reuses only connections of the same pool name. The request gets a unique name in `txn.pool`.
+  Unsafe requests to `https` and `h2c` tasks reuse connections: a handshake is expensive, and HTTP/2 announces a close in advance.
 """
 
 from __future__ import annotations
@@ -32,19 +33,15 @@ def retry_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     """Yield a backend's rules. They must follow every rule that can wait."""
     yield "  acl is_retryable method GET HEAD OPTIONS"
     yield "  http-request disable-l7-retry if !is_retryable"
-    yield from _new_connection_rules(route)
+    if not response_filter.reuses_connections(route):
+        yield from _new_connection_rules()
     yield from _no_response_rules(plan, route)
     yield from _last_retry_rules()
 
 
-def _new_connection_rules(route: WebRoute) -> Iterator[str]:
-    """Yield rules that give an unsafe request its own connection.
-
-    NTLM is exempt because it authenticates the connection, and gRPC because its servers announce a close in advance.
-    """
+def _new_connection_rules() -> Iterator[str]:
+    """Yield rules that give an unsafe request its own connection. NTLM is exempt, because it authenticates the connection."""
     condition = "!is_retryable !{ req.fhdr(authorization) -m beg NTLM 'Negotiate TlRM' }"
-    if route.protocol in _HTTP2_PROTOCOL_OPTIONS:
-        condition += f" !{response_filter.IS_GRPC}"
     yield f"  http-request {_REQUIRE_NEW_CONNECTION} if {condition}"
 
     # Closing leaves the pool to reusable connections. But a task that rejects an upload would close without reading the rest,
@@ -57,17 +54,16 @@ def _no_response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     # The action cannot run after an interim response, so the proxy sends "100 Continue" instead of the task. Later versions do not
     # need the action on a new connection.
     expects_continue = "!is_retryable !{ http_first_req } { req.hdr(expect) -m found }"
-    yield "  .if version_before(3.0)"
-    yield f"  http-request wait-for-body time 5m at-least 1 if {expects_continue}"
-    yield "  .endif"
+    if plan.haproxy_version < _POOL_NAME_VERSION or response_filter.reuses_connections(route):
+        yield f"  http-request wait-for-body time 5m at-least 1 if {expects_continue}"
 
     for status, id in route.errors.items():
         if int(status) in (502, 504) and id in plan.pages:
             yield f"  http-request set-var(txn.page_{status}) str({quoting.sanitize_name(id)})"
 
     needs_action = "{ var(txn.last_attempt_at) -m found }"
-    if response_filter.is_needed(plan) and response_filter.supports_route(route):
-        yield from response_filter.backend_rules(plan)
+    if response_filter.filters_route(plan, route):
+        yield response_filter.FILTER_DECLARATION
         needs_action += f" !{response_filter.IS_FILTERED}"
 
     yield f"  http-request {MARK_LAST_ATTEMPT} if !is_retryable"
