@@ -27,6 +27,7 @@ from common.specs.volume_names import matches_mount_source
 
 if TYPE_CHECKING:
     from common.model import Task
+    from common.model.compose_import import ComposeImport
 
 NEWEST_VOLUMES_KEPT = 2  # of each series
 
@@ -134,3 +135,8 @@ def is_deleted_with_container(volume: SlotVolume, *, is_empty: bool) -> bool:
 def is_kept_for_service(volume: SlotVolume) -> bool:
     """Return whether `volume prune` keeps the volume while its service exists."""
     return bool(volume.slot)
+
+
+def is_deleted_with_import(import_id: str, service_id: str, reverted: ComposeImport) -> bool:
+    """Return whether reverting an import deletes a volume, given the IDs of the import or service that created it."""
+    return import_id == reverted.id or service_id in reverted.services.values()

@@ -19,6 +19,7 @@ from common.projectfiles.listing import Listing
 from common.projectfiles.node_files import format_files
 from common.settings import DaemonSettings
 from common.text.sizes import format_size
+from common.volume_retention import is_deleted_with_import
 from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.compose_import.copying import PathCopy, measure_source
 from worker.compose_import.engine import ComposeEngine, connect_engine
@@ -147,7 +148,7 @@ class ImportHost:
         for info in self.volumes.list():
             labels = info.labels or {}
             service_id = labels.get(SLOT_LABEL, "").partition(".")[0]
-            if labels.get(IMPORT_ID_LABEL) == record.id or service_id in record.services.values():
+            if is_deleted_with_import(labels.get(IMPORT_ID_LABEL, ""), service_id, record):
                 await self.volumes.remove(info.name, force=True)
 
     def has_task_containers(self, record: ComposeImport) -> bool:
