@@ -76,5 +76,5 @@ def _service_spec(name: str, hosts: Sequence[str], *, release: int) -> dict[str,
         "Name": name,
         "TaskTemplate": {"ContainerSpec": container},
         "UpdateConfig": {"Order": "start-first"},
-        "Web": [{"Host": host, "Port": 80} for host in hosts],
+        "Labels": {"shoal.web": ",".join(hosts), "shoal.web.port": "80"},
     }
