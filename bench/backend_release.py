@@ -81,7 +81,7 @@ def _measure(testbed: ClusterLab, directory: Path, release: str, deploy: dict[st
         for name, port in PORTS.items():
             results[name] = stack.enter_context(send_traffic(partial(_request, testbed, port)))
         _deploy(testbed, directory, release, deploy)
-        testbed.cluster.until(partial(_have_old_tasks_stopped, testbed), "the old task has stopped")
+        testbed.cluster.until(partial(have_old_tasks_stopped, testbed), "the old task has stopped")
 
     for name, traffic in results.items():
         failed = len(traffic.failures)
@@ -133,6 +133,6 @@ def _are_sites_up(testbed: ClusterLab) -> bool:
     return False
 
 
-def _have_old_tasks_stopped(testbed: ClusterLab) -> bool:
+def have_old_tasks_stopped(testbed: ClusterLab) -> bool:
     tasks = call_host_api(testbed.managers[0], "/tasks", filters={"desired-state": ["shutdown"]})
     return all(task["Status"]["State"] != "running" for task in tasks)

@@ -21,6 +21,8 @@ _PROGRAMS_BY_BENCHMARK = {
     "server_move": (*_LAB_PROGRAMS, "ssh", "curl", "pgbench", "mkfs.ext4", "mkfs.xfs", "haproxy"),
     "failover": (*_LAB_PROGRAMS, "etcd", "haproxy"),
     "backend_release": (*_LAB_PROGRAMS, "nginx", "caddy"),
+    "php_release": (*_LAB_PROGRAMS, "nginx", "php-fpm", "curl"),
+    "server_maintenance": (*_LAB_PROGRAMS, "haproxy", "curl"),
     "app_failover": (*_LAB_PROGRAMS, "curl", "pgbench"),
     "outage": (*_LAB_PROGRAMS, "redis-cli"),
     "reboot": (*_LAB_PROGRAMS, "curl", "pgbench", "docker-registry", "skopeo", "mkfs.xfs"),
