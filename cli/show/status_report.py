@@ -211,7 +211,8 @@ class StatusReport:
         return textwrap.wrap(summary, WIDTH, max_lines=_MAX_TEXT_LINES, placeholder=" …", break_on_hyphens=False)
 
     def _problem_section(self, height: int) -> list[str]:
-        rows = [self._problem_lines(problem) for problem in self._status["Problems"]]
+        problems = (*self._status["Problems"], *self._status.get("Notices", ()))
+        rows = [self._problem_lines(problem) for problem in problems]
         return ["", *_fit_rows(rows, height - 1, "problems")] if rows else []
 
     def _problem_lines(self, problem: ProblemJson) -> list[str]:

@@ -75,7 +75,7 @@ def _wait_for_request_verdict(client: DaemonClient, query: dict[str, object]) ->
 
 def _format_warnings(status: StatusJson, names: Collection[str]) -> list[str]:
     warnings = []
-    for problem in status["Problems"]:
+    for problem in (*status["Problems"], *status.get("Notices", ())):
         is_unreachable = problem["Subject"] in names and problem["Check"] in _REACHABILITY_CHECKS
         is_node_proxy = problem["Check"] == "proxy" and problem.get("SubjectType") == "node"
         if is_unreachable or is_node_proxy or problem["Check"] in ("firewall", "requests", "files"):

@@ -100,5 +100,6 @@ class StatusJson(TypedDict):
     CheckingRequests: NotRequired[bool]
     Volumes: list[VolumeStatusJson]
     Problems: list[ProblemJson]
+    Notices: NotRequired[list[ProblemJson]]  # these may be intended, so they do not affect `Level`
     CannotFailOver: NotRequired[list[BlockedFailoverJson]]
     Requests: NotRequired[list[RequestCountsJson]]  # with requests=1

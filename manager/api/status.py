@@ -33,7 +33,7 @@ from manager.api.web import service_urls
 from manager.dispatcher.request_counts import count_requests
 from manager.findings.finder import Subject, create_finder
 from manager.findings.finding import Category, Finding, SubjectType
-from manager.findings.services import describe_service_state
+from manager.findings.services import describe_service_state, service_notices
 from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import replication_lag
@@ -106,6 +106,7 @@ class StatusApi(Endpoints):
             findings = finder.check_applications(subjects)
         findings = add_store_failure(findings, store_failure)
 
+        notices = [notice for service in services for notice in service_notices(view, service)]
         levels = _service_levels(findings)
         deployed = {stack_name_of(service) for service in services}
         visible_stacks = deployed | {stack.spec.name for stack in stacks}
@@ -122,6 +123,7 @@ class StatusApi(Endpoints):
             "CheckingRequests": any(is_checking_requests(view, service) for service in services),
             "Volumes": [_volume_json(view, placement) for placement in placements],
             "Problems": [_finding_json(finding, visible_stacks) for finding in findings],
+            "Notices": [_finding_json(notice, visible_stacks) for notice in notices],
             "CannotFailOver": [
                 each for name in sorted(deployed - {""}) for each in _blocked_failovers_json(view, name)
             ],

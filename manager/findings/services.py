@@ -19,7 +19,7 @@ from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
 from manager.state.health import CONVERGING
 from manager.state.lookup import stack_name_of
-from manager.state.problems import CERTIFICATE, PROXY, ServiceProblem
+from manager.state.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
 from manager.state.progress_lookup import current_progress
 from manager.store.base import StoreView
 
@@ -32,6 +32,12 @@ def service_findings(view: StoreView, service: Service, verdict: ServiceVerdict,
         *data_location_findings(view, service),
     )
     return [finding._replace(stack=stack_name_of(service)) for finding in findings]
+
+
+def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
+    """Yield the findings that may be intended, and therefore affect no level, exit code or alert."""
+    if problem := find_unopened_port_problem(view, service):
+        yield Finding(Kind.PORT, problem.level, service.spec.name, problem.text, problem.remedy, stack_name_of(service))
 
 
 def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:

@@ -109,12 +109,8 @@ def find_closed_ports(view: StoreView, service: Service) -> ClosedPorts:
     return min(reports, key=lambda report: len(report.ports), default=ClosedPorts())
 
 
-def find_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
-    return _find_exposed_port_problem(view, service) or _find_unopened_port_problem(view, service)
-
-
-def _find_unopened_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
-    """Report ports on which only a task's predecessor listened. That is a warning, because a release is free to stop listening."""
+def find_unopened_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+    """Report ports on which only a task's predecessor listened. The verdict omits this, because a release may stop listening."""
     tasks = islice(tasks_in_phase(view, service, "running"), _MAX_SAMPLED_TASKS)
     unopened = {port for task in tasks for port in task.status.unopened_ports if port not in reported_ports(task)}
     if not unopened:
@@ -128,7 +124,7 @@ def _find_unopened_port_problem(view: StoreView, service: Service) -> ServicePro
     return ServiceProblem(PORT, WARNING, text, remedy)
 
 
-def _find_exposed_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
+def find_port_problem(view: StoreView, service: Service) -> ServiceProblem | None:
     """Report published and routed ports on which the tasks do not listen. Unused extra published ports are only a warning."""
     report = find_closed_ports(view, service)
     if not report.ports:

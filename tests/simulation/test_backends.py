@@ -20,7 +20,6 @@ from manager.stacks.planner import plan_deploy
 from manager.stacks.translate import prepare_deployment
 from manager.state.holds import awaits_sole_dependency, find_held_ports
 from manager.state.policy import active_update_policy, service_policy
-from manager.state.problems import find_port_problem
 from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import CommitEvent, PutObject
@@ -400,14 +399,3 @@ def test_old_task_drains_its_connections_only_with_start_first(keys: dict, drain
     sent = {(task.desired_state, task.drains_connections) for task in assign(shop).tasks.values()}
     assert sent == {(TaskState.SHUTDOWN, drains), (TaskState.RUNNING, False)}
     assert not any(task.drains_connections for task in assign(shop, without=CONNECTION_DRAINS).tasks.values())
-
-
-def test_unopened_port_is_a_warning_until_it_opens() -> None:
-    shop = Shop(app=define("9100"))
-    shop.report(unopened_ports=(9000,))
-    problem = find_port_problem(shop.view, shop.named("app"))
-    assert problem.level == "warning"
-    assert "shop_app has not opened port 9000" in problem.text
-
-    shop.report(network_use=NetworkUse(ports=(9000, 9100)))
-    assert find_port_problem(shop.view, shop.named("app")) is None

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cli.show.status_report import StatusReport
+from cli.stack.status import _format_warnings
 from common.auth.caller import Caller
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import (
@@ -23,7 +25,7 @@ from common.model import (
     WebCertificate,
     WebCertificateSpec,
 )
-from common.model.task import UNHEALTHY_ERROR, ClosedPorts
+from common.model.task import UNHEALTHY_ERROR, ClosedPorts, NetworkUse
 from common.model.volume_placement import BackupSchedule, VolumePlacementSpec
 from manager.api import web
 from manager.api.status import PATH
@@ -273,3 +275,19 @@ async def test_work_for_a_stacks_status_does_not_grow_with_the_nodes(manager: Ap
     await manager.store.commit([PutObject(Node(id=f"added{number}", status=node.status)) for number in range(50)])
     many = await count_work()
     assert not {function: lines for function, lines in (many - few).items() if lines >= 50}
+
+
+async def test_unopened_port_is_reported_until_it_opens_but_changes_no_level(manager: Api) -> None:
+    await deploy(manager)
+    await report_tasks(manager, unopened_ports=(9000,))
+    status = await manager.get(PATH, stack="shop")
+    assert (status["Level"], status["Problems"]) == ("ok", [])
+    assert "UnopenedPorts" not in (await manager.get("/tasks"))[0]["Status"]
+
+    name = only_service(manager).spec.name
+    report = StatusReport(status, {name: []}, trunc=True, color=False)
+    for lines in (report.lines(), _format_warnings(status, [name])):
+        assert any("has not opened port 9000" in line for line in lines)
+
+    await report_tasks(manager, unopened_ports=(9000,), network_use=NetworkUse(ports=(9000,)))
+    assert (await manager.get(PATH, stack="shop"))["Notices"] == []
