@@ -56,6 +56,7 @@ BENCHMARKS = (
     "routine_operations",
     "volume_pool",
     "pull",
+    "manifest_gets",
     "serve",
     "fanout",
     "overlay",

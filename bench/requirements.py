@@ -29,6 +29,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "pull": (*_NODE_PROGRAMS, "docker-registry", "skopeo", "curl", "mkfs.ext4"),
     "serve": (*_NODE_PROGRAMS, "docker-registry", "curl", "ss"),
     "fanout": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "mkfs.ext4"),
+    "manifest_gets": (*_LAB_PROGRAMS, "docker-registry", "skopeo", "htpasswd"),
     "overlay": (*_LAB_PROGRAMS, "wg", "wireguard-go"),
     "overlay_vms": (*_LAB_PROGRAMS, "wg", "qemu-system-x86_64"),
     "failing_site": (*_NODE_PROGRAMS, "haproxy", "curl"),

@@ -20,6 +20,7 @@ from common.disk_settings import parse_disk_amount, parse_image_retention
 from common.protocol.checkup import DoctorFinding
 from common.settings import DaemonSettings
 from common.web.failing_requests import ERROR_LOG_NAME
+from worker.agent.accepted_images import AcceptedImageReporter
 from worker.agent.backend_filter import UnreachableBackendFilter
 from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
@@ -189,6 +190,7 @@ class WorkerDaemon:
             lambda: self._session_metrics.sessions,
         )
         self._distribution = RegistryOperations(settings, images, self._sharing, self._registry)
+        self._accepted_images = AcceptedImageReporter(images, self._distribution, self._registry.metadata)
         self._import_host = ImportHost(settings, images, self._distribution, self._volumes, networks, self._containers)
         self._importer = ComposeImporter(self._import_host)
         self._sandbox_socket = SandboxSocket(settings.state / "follow.sock")
@@ -294,6 +296,7 @@ class WorkerDaemon:
             self._events,
             self._images,
             self._distribution,
+            self._accepted_images,
             self._volumes,
             self._networks,
             self._containers,
@@ -313,6 +316,7 @@ class WorkerDaemon:
                 self._volume_remover,
                 self._backups,
                 self._standby_images,
+                self._accepted_images,
                 self._host_paths,
             ],
             reporters=[
@@ -387,6 +391,7 @@ class WorkerDaemon:
             group.create_task(self._registry.run(observers, users, self._networks.registry_sockets), name="registry")
             group.create_task(self._builder.cache.run(), name="build cache")
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
+            group.create_task(run_with_restarts("accepted images", self._accepted_images.run), name="accepted images")
             group.create_task(run_with_restarts("host paths", self._host_paths.run), name="host paths")
             if not settings.instance_suffix:  # a daemon with another root ignores the host's Docker
                 group.create_task(

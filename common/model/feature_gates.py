@@ -53,6 +53,7 @@ PLANNED_SHUTDOWNS = "planned shutdowns"  # an older manager would neither act on
 MAINTENANCE = "maintenance mode"  # an older leader would reopen the routes
 IMPORT_FENCES = "import fences"  # an older manager or node would let Compose start an imported project again
 BUILD_RECORDS = "build records"  # an older manager would drop `RegistryManifest.builds`
+ACCEPTED_IMAGES = "accepted images"  # an older manager would drop `Service.accepted_images`
 RETAINED_DATA = "retained data"  # an older node would ignore the label that retains a Swarm service's data
 STANDBY_IMAGES = "standby images"  # an older node would drop `Assignments.standby`
 IMAGE_COPIES = "image copies"  # likewise for `Task.image_copies`
@@ -87,6 +88,7 @@ SUPPORTED_FEATURES = [
     IMPORT_FENCES,
     PEER_LIVENESS,
     BUILD_RECORDS,
+    ACCEPTED_IMAGES,
     RETAINED_DATA,
     STANDBY_IMAGES,
     IMAGE_COPIES,

@@ -24,6 +24,8 @@ DELETE, TAGS, REPOSITORIES, REFERRERS, USAGE = (
 REPORT_HELD, CHECK_REPLICATION, FIND_SOURCES, COLLECT, CONFIGURE = (
     PREFIX + name for name in ("held", "copies", "sources", "collect", "configure")
 )
+FIND_ACCEPTED_IMAGE = PREFIX + "accepted-image"
+PUT_ACCEPTED_IMAGE = PREFIX + "put-accepted-image"
 # allowed for every node; deletion and cluster-wide changes are for managers only
 NODE_PATHS = frozenset(
     {
@@ -39,6 +41,8 @@ NODE_PATHS = frozenset(
         REPORT_HELD,
         CHECK_REPLICATION,
         FIND_SOURCES,
+        FIND_ACCEPTED_IMAGE,
+        PUT_ACCEPTED_IMAGE,
     }
 )
 
@@ -265,3 +269,21 @@ class RegistryConfigRequest(RegistryMessage, frozen=True, kw_only=True):
 
     copies: int | None = None
     replace_after: int | None = msgspec.field(name="patience", default=None)
+
+
+class TaskImageRequest(RegistryMessage, frozen=True, kw_only=True):
+    """Identifies an image of one of the sender's tasks."""
+
+    node_id: str
+    task_id: str
+    image: str
+
+
+class PutAcceptedImage(TaskImageRequest, frozen=True, kw_only=True):
+    """Reports that the image's registry accepted the service's credentials for `digest`, or denied them if it is empty."""
+
+    digest: str
+
+
+class AcceptedDigest(RegistryMessage, frozen=True, kw_only=True):
+    digest: str = ""

@@ -22,7 +22,7 @@ from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryM
 from common.protocol import registry_api
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity, is_manager_request
-from manager.registry import garbage_collection, mutations, queries, replication
+from manager.registry import accepted_images, garbage_collection, mutations, queries, replication
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 
@@ -42,6 +42,7 @@ class RegistryApi(Endpoints):
             registry_api.USAGE: (registry_api.RegistryMessage, lambda view, _: _disk_usage(view)),
             registry_api.CHECK_REPLICATION: (registry_api.CheckBlobReplication, _pending_replication),
             registry_api.FIND_SOURCES: (registry_api.FindBlobSources, self._find_sources),
+            registry_api.FIND_ACCEPTED_IMAGE: (registry_api.TaskImageRequest, accepted_images.find_accepted_digest),
         }
         writes: dict[str, tuple[type[Any], Callable[[StoreView, Any], tuple[Sequence[Change], Any]]]] = {
             registry_api.PUT_MANIFEST: (registry_api.PutManifest, mutations.put_manifest),
@@ -52,6 +53,7 @@ class RegistryApi(Endpoints):
                 registry_api.StoredBlobsReport,
                 lambda view, body: (mutations.record_fetched_blobs(view, body), None),
             ),
+            registry_api.PUT_ACCEPTED_IMAGE: (registry_api.PutAcceptedImage, accepted_images.put_accepted_image),
             registry_api.COLLECT: (registry_api.CollectGarbage, garbage_collection.collect_garbage),
             registry_api.CONFIGURE: (registry_api.RegistryConfigRequest, _configure_registry),
         }
@@ -102,7 +104,13 @@ class RegistryApi(Endpoints):
 def _check_sender_node(request: web.Request, body: registry_api.RegistryMessage) -> None:
     if isinstance(
         body,
-        (registry_api.PutBlob, registry_api.PutManifest, registry_api.StoredBlobsReport, registry_api.FindBlobSources),
+        (
+            registry_api.PutBlob,
+            registry_api.PutManifest,
+            registry_api.StoredBlobsReport,
+            registry_api.FindBlobSources,
+            registry_api.TaskImageRequest,
+        ),
     ):
         check_node_identity(request, body.node_id)
 

@@ -69,6 +69,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "past_ports",
         "slot_hostnames",
         "request_failures",
+        "accepted_images",
         "image_copies",
         "former_services",
         "import_node",

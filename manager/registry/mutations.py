@@ -55,7 +55,7 @@ def put_manifest(view: StoreView, request: PutManifest) -> tuple[Sequence[Change
     manifest, repository = request.manifest, request.repository
     changes: list[Change] = []
     for blob in request.blobs if request.allow_missing else ():
-        changes += [*_link_blob(view, repository, blob), *_ensure_content_record(view, blob)]
+        changes += _link_blob(view, repository, blob)  # it needs replicas only once a node has fetched it
     changes += record_blob_holder(view, request.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
     changes += _put_manifest(view, request)
     for name in request.tags:
@@ -148,12 +148,6 @@ def _link_blob(view: StoreView, repository: str, blob: Blob) -> Iterator[Change]
     elif view.find(RegistryManifest, "names", id):
         return
     yield PutObject(replace(record, idle_since=view.now))
-
-
-def _ensure_content_record(view: StoreView, blob: Blob) -> Iterator[Change]:
-    """Create the content record for a blob that no node stores yet."""
-    if view.get(RegistryContent, blob.content_digest) is None:
-        yield PutObject(RegistryContent(id=blob.content_digest, size=blob.size))
 
 
 def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:

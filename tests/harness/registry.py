@@ -46,6 +46,7 @@ class FakeRegistry:
         self.host = ""
         self.rejects_head = False  # rejects HEAD requests for manifests
         self.outage_status = 0  # if set, the status of every response
+        self.limits_pulls = False  # responds to manifest GETs with 429, as Docker Hub does
         self.hangs = False  # delays every response while it is set
 
     def put(self, data: bytes) -> dict[str, Any]:
@@ -87,10 +88,13 @@ class FakeRegistry:
         return [headers for method, path, headers in self.requests if method == "GET" and path.endswith(digest)]
 
     async def _manifest(self, request: web.Request) -> web.StreamResponse:
-        if (manifest := self.manifests.get(request.match_info["name"])) is None:
+        by_digest = {digest_of(data): (kind, data) for kind, data in self.manifests.values()}
+        if (manifest := (by_digest | self.manifests).get(request.match_info["name"])) is None:
             return _error_response(404, "MANIFEST_UNKNOWN", "manifest unknown")
         if self.rejects_head and request.method == "HEAD":
             return web.Response(status=405)
+        if self.limits_pulls and request.method == "GET":
+            return _error_response(429, "TOOMANYREQUESTS", "pull limit reached")
         kind, data = manifest
         return web.Response(body=data, headers={"Content-Type": kind, "Docker-Content-Digest": digest_of(data)})
 

@@ -24,6 +24,7 @@ from tests.harness.wait import until
 
 UPSTREAM = f"{OUTSIDE}:5000"
 _FETCH = re.compile(r'"GET /v2/\S+/blobs/(sha256:[0-9a-f]{64}) HTTP/[\d.]+" 20[06] (\d+)')
+_MANIFEST_GET = re.compile(r'"GET /v2/\S+/manifests/\S+ HTTP/[\d.]+" 200 ')
 
 
 class Upstream:
@@ -83,6 +84,10 @@ class Upstream:
     def fetch_counts(self) -> Counter[str]:
         """Return the number of full or partial fetches of each blob."""
         return Counter(match[1] for line in self._lines()[self._log_offset :] if (match := _FETCH.search(line)))
+
+    def manifest_gets(self) -> int:
+        """Return the number of manifest downloads, which Docker Hub would count as pulls."""
+        return sum(bool(_MANIFEST_GET.search(line)) for line in self._lines()[self._log_offset :])
 
     def bytes(self) -> int:
         """Return the total number of blob bytes fetched."""

@@ -20,6 +20,7 @@ from common.project_paths import CONFIG_FILE, PATH_KIND_LABEL
 from common.protocol.wire import Assignments, LogRequest
 from common.settings import DaemonSettings
 from worker.agent import translate
+from worker.agent.accepted_images import AcceptedImageReporter
 from worker.agent.anonymous_volumes import SlotAnonymousVolumes
 from worker.agent.archived_logs import read_archived_logs
 from worker.agent.base import ContainerPhase, ObservedContainer
@@ -73,6 +74,7 @@ class EngineTaskHost:
     events: EventBus
     images: LocalImageStore
     distribution: RegistryOperations
+    accepted_images: AcceptedImageReporter
     volumes: LocalVolumeStore
     networks: LocalNetworkManager
     containers: ContainerManager
@@ -114,8 +116,7 @@ class EngineTaskHost:
         self._project_mounts.adopt_generations(assignments.tasks.get(task.id, task))
         if task.id in self._container_ids:
             return self._inspect(self._container_ids[task.id])
-        await ensure_task_images(self.images, self.distribution, task, assignments)
-        await authorize_task_images(self.images, self.distribution, task, assignments, self.containers.list)
+        await self._prepare_images(task, assignments)
         task = _with_networks(task, assignments)
         for attachment in task.networks_attachments:
             if attachment.network is not None and attachment.network.spec.driver not in ("host", "null"):
@@ -147,6 +148,12 @@ class EngineTaskHost:
         if waits_for_running_task(task, assignments):
             await check_container_can_start(self.images, container.record)
         return self._inspect(container.id)
+
+    async def _prepare_images(self, task: Task, assignments: Assignments) -> None:
+        records = self.accepted_images.records
+        await ensure_task_images(self.images, self.distribution, task, assignments, records)
+        await authorize_task_images(self.images, self.distribution, task, assignments, self.containers.list, records)
+        self.accepted_images.add_task(task)
 
     async def start(self, task_id: str) -> ObservedContainer:
         id = self._container_id(task_id)

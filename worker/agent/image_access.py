@@ -7,18 +7,18 @@ registry nor on credentials that may have expired since.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, ShoalError
 from common.model import Task
 from common.protocol.wire import Assignments
-from common.text.image_reference import ImageReference, parse_reference
+from common.text.image_reference import parse_reference
 from worker.agent.images import explain_task_pull_error, select_pull_credentials, task_image_names
+from worker.agent.registry_access import AcceptedImageRecords, TaskRegistryAccess
 from worker.engine.container.container import SERVICE_LABEL, Container
 from worker.images.distribution.access import ImageOrigin, find_image_origin
 from worker.images.distribution.confined import confine_registry_requests
-from worker.images.distribution.credentials import try_credentials
+from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 
@@ -29,6 +29,7 @@ async def authorize_task_images(
     task: Task,
     assignments: Assignments,
     list_containers: Callable[[], Iterable[Container]],
+    records: AcceptedImageRecords | None = None,
 ) -> None:
     """Check the task's access to its images, which must be on the node. Raises Forbidden."""
     stack = (task.service_annotations or {}).get(STACK_LABEL, "")
@@ -49,7 +50,10 @@ async def authorize_task_images(
         if task.confined and not _has_run_image(task, name, image.id, list_containers()):
             if is_foreign:
                 raise Forbidden(f"access to image {name} is denied: it belongs to another stack", ("image", name))
-            await _authorize_at_registry(distribution, task, assignments, reference)
+            credentials = select_pull_credentials(task, assignments, reference)
+            await _authorize_at_registry(
+                images, distribution, TaskRegistryAccess(task.id, reference, credentials, records)
+            )
         if stack:
             images.components.catalog.authorize_stack(image.id, stack)
 
@@ -65,15 +69,22 @@ def _has_run_image(task: Task, name: str, image_id: str, containers: Iterable[Co
 
 
 async def _authorize_at_registry(
-    distribution: RegistryOperations, task: Task, assignments: Assignments, reference: ImageReference
+    images: LocalImageStore, distribution: RegistryOperations, access: TaskRegistryAccess
 ) -> None:
-    credentials = select_pull_credentials(task, assignments, reference)
+    reference = access.reference
+    local_digests = images.components.catalog.repository_digests(reference)
+
+    async def check(credentials: RegistryCredentials, accepted_digest: str) -> None:
+        await distribution.check_access(
+            reference, credentials, accepted_digest if accepted_digest in local_digests else ""
+        )
+
     try:
         with confine_registry_requests(confined=True):
-            await try_credentials(credentials, partial(distribution.resolve_digest, reference))
+            await access.run(check)
     except ShoalError as error:
         name = reference.familiar_reference
-        reason = explain_task_pull_error(error, reference, credentials)
+        reason = explain_task_pull_error(error, reference, access.credentials)
         raise Forbidden(
             f"image {name} is private, and its registry has not confirmed this stack's access: {reason}",
             ("image", name),

@@ -9,12 +9,13 @@ from functools import partial
 import structlog
 
 from common.compose.runtime_policy import runtime_policy
-from common.errors import NotFound, ShoalError
+from common.errors import NotFound, ShoalError, Unavailable
 from common.model import Task
 from common.project_paths import is_files_image
 from common.protocol.wire import Assignments
 from common.specs.project_mounts import mounted_images
 from common.text.image_reference import ImageReference, parse_reference
+from worker.agent.registry_access import AcceptedImageRecords, TaskRegistryAccess
 from worker.agent.translate import container_spec
 from worker.host.registry_errors import PullDenied, explain_pull_error
 from worker.images.distribution.confined import confine_registry_requests
@@ -34,7 +35,11 @@ log = structlog.get_logger()
 
 
 async def ensure_task_images(
-    images: LocalImageStore, distribution: RegistryOperations, task: Task, assignments: Assignments
+    images: LocalImageStore,
+    distribution: RegistryOperations,
+    task: Task,
+    assignments: Assignments,
+    records: AcceptedImageRecords | None = None,
 ) -> None:
     """Ensure the container's image and any mounted images. Raises NotFound with the reason.
 
@@ -47,12 +52,16 @@ async def ensure_task_images(
         name = str(reference) if task.confined else image
         policy = "missing" if is_files_image(image) else spec.pull_policy  # the tag of a project's files never moves
         follows_tags = not policy and not runtime_policy(task.service_annotations).keeps_pulled_tags
+        needs_registry = distribution.is_cluster_registry(reference.domain) or (
+            policy == "always" and not reference.digest
+        )
+        access = TaskRegistryAccess(task.id, reference, credentials, None if needs_registry else records)
         if copy := (task.image_copies or {}).get(image):
-            await _pull_copy_if_missing(images, distribution, reference, copy)
+            await _pull_copy_if_missing(images, distribution, task, reference, copy)
         with confine_registry_requests(confined=task.confined):
             if follows_tags and images.components.catalog.is_pulled_tag(reference):
                 await _update_pulled_tag(images, distribution, reference, credentials)
-            await _ensure_image(images, distribution, name, reference, policy, credentials)
+            await _ensure_image(images, distribution, name, policy, access)
 
 
 def task_image_names(task: Task) -> list[str]:
@@ -62,13 +71,13 @@ def task_image_names(task: Task) -> list[str]:
 
 
 async def _pull_copy_if_missing(
-    images: LocalImageStore, distribution: RegistryOperations, reference: ImageReference, copy: str
+    images: LocalImageStore, distribution: RegistryOperations, task: Task, reference: ImageReference, copy: str
 ) -> None:
     """Get an imported image from the built-in registry. Its own name may belong to a stranger at an outside registry."""
     with suppress(NotFound):
         images.find(str(reference))
         return
-    await _ensure_image(images, distribution, copy, parse_reference(copy), "missing", [])
+    await _ensure_image(images, distribution, copy, "missing", TaskRegistryAccess(task.id, parse_reference(copy), []))
     images.tag(images.find(copy), reference._replace(tag="") if reference.digest else reference, collectible=True)
 
 
@@ -85,7 +94,7 @@ async def _update_pulled_tag(
     try:
         async with asyncio.timeout(TAG_CHECK_TIMEOUT):
             digest = await try_credentials(credentials, partial(distribution.resolve_digest, reference))
-        if reference._replace(tag="", digest=digest) not in catalog.references(local.id):
+        if digest not in catalog.repository_digests(reference):
             await try_credentials(credentials, partial(distribution.pull_quietly, reference, collectible=True))
     except (ShoalError, TimeoutError) as error:
         reason = str(error) or "timed out"
@@ -93,13 +102,9 @@ async def _update_pulled_tag(
 
 
 async def _ensure_image(
-    images: LocalImageStore,
-    distribution: RegistryOperations,
-    image: str,
-    reference: ImageReference,
-    policy: str,
-    credentials: list[RegistryCredentials],
+    images: LocalImageStore, distribution: RegistryOperations, image: str, policy: str, access: TaskRegistryAccess
 ) -> None:
+    reference = access.reference
     try:
         images.components.catalog.record_use(images.find(image).id, collectible=True)
         if policy != "always" or reference.digest:
@@ -111,10 +116,23 @@ async def _ensure_image(
         if policy == "never" and not (reference.digest and distribution.is_cluster_registry(reference.domain)):
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
-        await try_credentials(credentials, lambda auth: distribution.pull_quietly(reference, auth, collectible=True))
+        await access.run(partial(_pull, distribution, reference))
     except ShoalError as error:
-        reason = explain_task_pull_error(error, reference, credentials)
+        reason = explain_task_pull_error(error, reference, access.credentials)
         raise NotFound(f"{missing}: {reason}", ("image", image)) from None
+
+
+async def _pull(
+    distribution: RegistryOperations, reference: ImageReference, credentials: RegistryCredentials, accepted_digest: str
+) -> None:
+    pull = partial(distribution.pull_quietly, collectible=True, accepted_digest=accepted_digest)
+    try:
+        await pull(reference, credentials)
+    except Unavailable:
+        if reference.digest or not accepted_digest:
+            raise
+        # A rate-limited registry still reports that the tag has moved, but does not serve the new image.
+        await pull(reference._replace(digest=accepted_digest), credentials)
 
 
 def explain_task_pull_error(

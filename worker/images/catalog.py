@@ -162,6 +162,11 @@ class ImageCatalog:
         names = self._references_by_image.get(image, {})
         return [names[name] for name in sorted(names, key=lambda name: ("@" in name, name))]
 
+    def repository_digests(self, reference: ImageReference) -> frozenset[str]:
+        """Return the digests that the reference's image has in the same repository. Raises NotFound."""
+        others = self.references(self.find(str(reference)).id)
+        return frozenset(other.digest for other in others if other.digest and other.name == reference.name)
+
     def referenced_digests(self) -> Iterator[str]:
         """Return the digests of all manifests and indexes that digest references point to."""
         return (name.partition("@")[2] for name in self._tags if "@" in name)

@@ -80,6 +80,23 @@ async def test_cached_image_is_served_when_upstream_is_down(
     assert "is unavailable, and 2 is not cached" in response.json["errors"][0]["message"]
 
 
+async def test_cached_tag_is_served_when_upstream_hangs(
+    clients: dict[str, RegistryClient], upstream: Upstream, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pull_and_verify(clients["a"], upstream)
+    monkeypatch.setattr(pull_through, "TAG_TTL", 0.0)
+    monkeypatch.setattr(pull_through, "REVALIDATION_TIMEOUT", 0.05)
+    upstream.hangs = True
+    await pull_and_verify(clients["a"], upstream)
+
+
+async def test_blob_that_no_client_fetched_is_not_under_replicated(
+    group: RegistryGroup, clients: dict[str, RegistryClient], upstream: Upstream
+) -> None:
+    await clients["a"].request("GET", "manifests/1")
+    assert not await group.nodes["a"].registry.metadata.under_replicated(upstream.layers("1"))
+
+
 async def test_tag_is_refetched_only_if_it_changed_upstream(
     clients: dict[str, RegistryClient], upstream: Upstream, monkeypatch: pytest.MonkeyPatch
 ) -> None:

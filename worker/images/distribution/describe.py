@@ -6,24 +6,27 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from common.errors import NotFound
-from worker.images.config import parse_image_config
+from common.errors import NotFound, TooLarge
+from worker.images.config import ImageConfig, parse_image_config
 from worker.images.distribution.media import INDEX_TYPES
+from worker.images.distribution.origin import ImagePullSource
 from worker.images.distribution.platforms import Platform, best_platform_index, host_platform, platform_of
 from worker.images.distribution.pull import parse_image_index, parse_image_manifest
-from worker.images.distribution.repository import RegistryRepositoryClient
+from worker.images.distribution.repository import MAX_JSON_BYTES, FetchedManifest, ManifestHead
+from worker.images.pins import GcPinSet, GcPinTracker
 
 MAX_CACHED_DESCRIPTIONS = 1000
 
 
 class ImageDescription(NamedTuple):
-    """Describes a manifest or an index. `manifest_digests` has one entry for each of `platforms`."""
+    """Describes a manifest or an index. `manifest_digests` and `manifest_sizes` have one entry for each of `platforms`."""
 
     media_type: str
     digest: str
     size: int
     platforms: Sequence[Platform]
     manifest_digests: Sequence[str]
+    manifest_sizes: Sequence[int] = ()
 
     def manifest_digest_for(self, platform: Platform) -> str:
         """Return the digest of the manifest that a node of this platform would pull, or "" if there is none."""
@@ -38,53 +41,61 @@ class ImageDescription(NamedTuple):
 
 
 class ImageDescriber:
-    """Describes images with as few manifest downloads as possible, because registries count them toward pull limits."""
+    """Describes images from the manifests that the cluster shares, because registries count downloads toward pull limits."""
 
-    def __init__(self) -> None:
+    def __init__(self, pins: GcPinTracker) -> None:
+        self._pins = pins
         self._cache: dict[tuple[str, str], ImageDescription] = {}  # by repository and digest, oldest first
         self._volumes: dict[tuple[str, str], list[str]] = {}  # likewise
 
-    async def describe(self, repository: RegistryRepositoryClient) -> ImageDescription:
-        """Describe the repository's reference. The registry authorizes every call, even if the description is cached."""
-        reference = repository.reference
-        name = reference.digest or reference.tag
-        digest = await repository.resolve_digest(name)
-        if cached := self._cache.get((reference.name, digest)):
-            return cached
+    async def describe(self, origin: ImagePullSource) -> ImageDescription:
+        """Describe the source's reference. The registry authorizes every call, even if the description is cached."""
+        head = await origin.resolve()
+        key = (origin.reference.name, head.digest)
+        if key not in self._cache:
+            with self._pins.pin_scope() as pins:
+                self._cache[key] = await _fetch_description(origin, pins)
+            if len(self._cache) > MAX_CACHED_DESCRIPTIONS:
+                del self._cache[next(iter(self._cache))]
+        return self._cache[key]
 
-        description = await _fetch_description(repository, name)
-        self._cache[reference.name, description.digest] = description
-        if len(self._cache) > MAX_CACHED_DESCRIPTIONS:
-            del self._cache[next(iter(self._cache))]
-        return description
-
-    async def list_volumes(self, repository: RegistryRepositoryClient) -> list[str]:
+    async def list_volumes(self, origin: ImagePullSource) -> list[str]:
         """Return the image's VOLUME paths, preferably for this node's platform."""
-        description = await self.describe(repository)
+        description = await self.describe(origin)
         if not description.manifest_digests:
             return []
         digest = description.manifest_digest_for(host_platform()) or description.manifest_digests[0]
-        key = (repository.reference.name, digest)
+        size = description.manifest_sizes[description.manifest_digests.index(digest)]
+        key = (origin.reference.name, digest)
         if key not in self._volumes:
-            manifest = parse_image_manifest(await repository.fetch_manifest(digest))
-            image = parse_image_config(await repository.fetch_small_blob(manifest.config.digest))
+            with self._pins.pin_scope() as pins:
+                manifest = await origin.fetch_manifest(pins, ManifestHead(digest, size))
+                image = await _fetch_config(origin, pins, manifest)
             self._volumes[key] = sorted(image.config.volumes or ())
             if len(self._volumes) > MAX_CACHED_DESCRIPTIONS:
                 del self._volumes[next(iter(self._volumes))]
         return self._volumes[key]
 
 
-async def _fetch_description(repository: RegistryRepositoryClient, name: str) -> ImageDescription:
-    manifest = await repository.fetch_manifest(name)
+async def _fetch_description(origin: ImagePullSource, pins: GcPinSet) -> ImageDescription:
+    manifest = await origin.fetch_root_manifest(pins)
     if manifest.media_type in INDEX_TYPES:
         entries = parse_image_index(manifest).manifests
         platforms = [entry.platform for entry in entries]
         digests = [entry.digest for entry in entries]
+        sizes = [entry.size for entry in entries]
     else:
-        config = await repository.fetch_small_blob(parse_image_manifest(manifest).config.digest)
-        platforms = [platform_of(parse_image_config(config))]
+        platforms = [platform_of(await _fetch_config(origin, pins, manifest))]
         digests = [manifest.digest]
-    return ImageDescription(manifest.media_type, manifest.digest, len(manifest.data), platforms, digests)
+        sizes = [len(manifest.data)]
+    return ImageDescription(manifest.media_type, manifest.digest, len(manifest.data), platforms, digests, sizes)
+
+
+async def _fetch_config(origin: ImagePullSource, pins: GcPinSet, manifest: FetchedManifest) -> ImageConfig:
+    config = parse_image_manifest(manifest).config
+    if config.size > MAX_JSON_BYTES:
+        raise TooLarge(f"image config {config.digest} exceeds the limit of {MAX_JSON_BYTES} bytes")
+    return parse_image_config(await origin.fetch_blob(pins, config))
 
 
 def _platform_fields(platform: Platform) -> dict[str, str]:

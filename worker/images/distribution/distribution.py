@@ -13,15 +13,13 @@ from common.api.filters import QueryFilters
 from common.errors import NotFound, Unavailable
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference
-from worker.host.registry_errors import RegistryError, pull_error
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 from worker.images.distribution.describe import ImageDescriber, ImageDescription
-from worker.images.distribution.origin import ClusterRegistry
+from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import ProgressMessage, stream_progress
 from worker.images.distribution.pull import ImagePuller, matches_platform
 from worker.images.distribution.push import ImagePusher
-from worker.images.distribution.repository import RegistryRepositoryClient, open_registry_repository
 from worker.images.distribution.search import search_registry
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.p2p.sharing import PeerBlobSharing
@@ -32,7 +30,7 @@ _REACHED_QUERY_TIMEOUT = 15.0  # seconds for the rest of that query, which can t
 _UNRESPONSIVE_BACKOFF = 3.0, 30.0  # initial and maximum seconds to skip an unresponsive registry
 
 T = TypeVar("T")
-_Query = Callable[[RegistryRepositoryClient], Awaitable[T]]
+_Query = Callable[[ImagePullSource], Awaitable[T]]
 
 
 class RegistryOperations:
@@ -48,7 +46,7 @@ class RegistryOperations:
         self._images = images
         self._cluster_registry = cluster_registry
         self._unresponsive: dict[str, tuple[float, Backoff]] = {}  # registry → (skip until, backoff)
-        self._describer = ImageDescriber()
+        self._describer = ImageDescriber(images.components.pins)
         self._transport = RegistryTransport(settings)
         self._puller = ImagePuller(
             images, self._transport, sharing or PeerBlobSharing(images.components), cluster_registry
@@ -66,11 +64,18 @@ class RegistryOperations:
         platform: str = "",
         all_tags: bool = False,
         collectible: bool = False,
+        accepted_digest: str = "",
     ) -> AsyncGenerator[ProgressMessage, None]:
         """Pull an image, yielding Docker's progress messages. Closing the generator cancels the pull, which can resume later."""
         return stream_progress(
             lambda progress: self._puller.pull(
-                reference, credentials, progress, platform=platform, all_tags=all_tags, collectible=collectible
+                reference,
+                credentials,
+                progress,
+                platform=platform,
+                all_tags=all_tags,
+                collectible=collectible,
+                accepted_digest=accepted_digest,
             )
         )
 
@@ -81,8 +86,12 @@ class RegistryOperations:
         *,
         platform: str = "",
         collectible: bool = False,
+        accepted_digest: str = "",
     ) -> None:
-        async with aclosing(self.pull(reference, credentials, platform=platform, collectible=collectible)) as messages:
+        messages = self.pull(
+            reference, credentials, platform=platform, collectible=collectible, accepted_digest=accepted_digest
+        )
+        async with aclosing(messages):
             async for _ in messages:
                 pass
 
@@ -139,12 +148,15 @@ class RegistryOperations:
         self, reference: ImageReference, credentials: RegistryCredentials, *, is_optional: bool = False
     ) -> str:
         """Return the digest of a reference at its registry, which also proves that the credentials give access to the image."""
+        head = await self._query(reference, credentials, ImagePullSource.resolve, is_optional=is_optional)
+        return head.digest
 
-        async def resolve(repository: RegistryRepositoryClient) -> str:
-            name = reference.digest or reference.tag
-            return await repository.resolve_digest(name) or (await repository.fetch_manifest(name)).digest
-
-        return await self._query(reference, credentials, resolve, is_optional=is_optional)
+    async def check_access(
+        self, reference: ImageReference, credentials: RegistryCredentials, accepted_digest: str
+    ) -> None:
+        """Check that the credentials give access to the image. An `accepted_digest` suffices during an outage."""
+        async with self._puller.open_source(reference, credentials, accepted_digest=accepted_digest) as origin:
+            await origin.resolve()
 
     async def _query(
         self, reference: ImageReference, credentials: RegistryCredentials, query: _Query[T], *, is_optional: bool
@@ -161,9 +173,10 @@ class RegistryOperations:
         if time.monotonic() < until:
             raise Unavailable(f"registry {domain} recently failed to respond: try again later")
 
-        async def query_reached_registry(repository: RegistryRepositoryClient) -> T:
+        async def query_reached_registry(origin: ImagePullSource) -> T:
+            await origin.repository()
             deadline.reschedule(asyncio.get_running_loop().time() + _REACHED_QUERY_TIMEOUT)
-            return await query(repository)
+            return await query(origin)
 
         try:
             async with asyncio.timeout(_DESCRIBE_TIMEOUT) as deadline:
@@ -181,11 +194,9 @@ class RegistryOperations:
             return False
 
     async def _run_query(self, reference: ImageReference, credentials: RegistryCredentials, query: _Query[T]) -> T:
-        try:
-            async with open_registry_repository(self._transport, reference, credentials) as repository:
-                return await query(repository)
-        except RegistryError as error:
-            raise pull_error(error, reference) from None
+        caches_blobs = not self.is_cluster_registry(reference.domain)
+        async with self._puller.open_source(reference, credentials, caches_blobs=caches_blobs) as origin:
+            return await query(origin)
 
     async def search(
         self, term: str, credentials: RegistryCredentials, filters: QueryFilters, limit: int

@@ -83,6 +83,8 @@ class LayerPuller:
             except BaseException:
                 self._sharing.locator.report_abandoned_download(layer.digest)
                 raise
+            if layer.origin.is_public:  # peers need it before the other layers are complete
+                self._components.blobs.mark_public([layer.digest])
 
     async def _attempt_download(self, layer: _LayerJob, blob: PartialBlob, source: ClusterBlobSource) -> bool:
         """Download and extract once. Return False if the download must restart from the beginning."""

@@ -1,32 +1,43 @@
-"""Fetches the content of one pull from other cluster nodes or from the registry. Only the registry can authorize access."""
+"""Fetches the content of one pull from other cluster nodes or from the registry.
+
+The registry authorizes access to private content. During an outage, so does the managers' record of its earlier response.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from typing import Any, Protocol
+from functools import partial
+from typing import Protocol
 
 import aiohttp
-import msgspec
 
 from common.errors import InvalidArgument, NotFound, Unavailable
 from common.text.image_reference import ImageReference
+from worker.host.registry_errors import RegistryError
 from worker.images.components import ImageStoreComponents
-from worker.images.config import INDEX_TYPE, MANIFEST_TYPE, Descriptor
-from worker.images.distribution.credentials import RegistryCredentials
+from worker.images.config import Descriptor
+from worker.images.distribution.confined import is_caller_confined
+from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 from worker.images.distribution.repository import (
     FetchedManifest,
+    ManifestHead,
     RegistryRepositoryClient,
     RegistryRetryState,
+    is_registry_outage,
+    is_sha256_digest,
     open_registry_repository,
 )
+from worker.images.distribution.shared_manifest import fetch_shared_manifest, read_media_type
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.p2p.body import BatchedBodyReader
 from worker.images.p2p.partial_blob import BlobStream
 from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.p2p.source import BlobRequest, BlobUpstream, ClusterBlobSource
 from worker.images.pins import GcPinSet
+
+OUTAGE_TIMEOUT = 5.0  # seconds to wait for a registry if the pull can continue without it
 
 
 class ClusterRegistry(Protocol):
@@ -51,8 +62,8 @@ class ClusterRegistry(Protocol):
 class ImagePullSource:
     """Supplies the manifests and blobs of one pull. Use it inside `open()`.
 
-    `authorized` is set once the registry has served the manifest to this pull, which permits fetching its private blobs from
-    other nodes.
+    `authorized` is set once the registry has confirmed the reference to this pull, which permits fetching its private blobs from
+    other nodes. `accepted_digest` replaces that confirmation during an outage. `caches_blobs` keeps the content for a later pull.
     """
 
     def __init__(
@@ -63,10 +74,17 @@ class ImagePullSource:
         credentials: RegistryCredentials,
         components: ImageStoreComponents,
         cluster_registry: ClusterRegistry | None = None,
+        *,
+        accepted_digest: str = "",
+        caches_blobs: bool = False,
     ) -> None:
         self.reference = reference
         self.authorized = False
-        self._private = False  # a private manifest came from this node or a peer
+        self._private = False  # authorized by `accepted_digest`, which does not show whether credentials are needed
+        self._accepted_digest = accepted_digest
+        self._caches_blobs = caches_blobs
+        self._head: ManifestHead | None = None
+        self._downloaded: FetchedManifest | None = None  # set if resolving the reference needed a GET
         self._sharing = sharing
         self._transport = transport
         self._credentials = credentials
@@ -102,19 +120,22 @@ class ImagePullSource:
         """Return whether the content needs no credentials. Until the registry is contacted, peers supply only public content."""
         return not self._private and (self._repository is None or self._repository.is_anonymous)
 
-    async def is_in_cluster_registry(self, digest: str) -> bool:
-        """Return whether the cluster registry holds this digest, possibly for another stack. Raises Unavailable."""
-        return self._cluster_registry is not None and await self._cluster_registry.has_blob(digest)
-
     def blob_source(self, digest: str) -> ClusterBlobSource:
-        request = BlobRequest(digest, authorized=self.authorized, public=self.is_public)
-        return self._sharing.blob_source(request, self._upstream())
+        return self._sharing.blob_source(self._blob_request(digest), self._upstream())
 
     async def fetch_blob(self, pins: GcPinSet, descriptor: Descriptor) -> bytes:
         """Fetch a small blob into the store and return its content."""
-        request = BlobRequest(descriptor.digest, authorized=self.authorized, public=self.is_public)
-        path = await self._sharing.ensure_blob(pins, request, descriptor.size, self._upstream())
+        return await self._read_blob(pins, descriptor.digest, descriptor.size, self._upstream())
+
+    async def _read_blob(self, pins: GcPinSet, digest: str, size: int | None, upstream: BlobUpstream | None) -> bytes:
+        request = self._blob_request(digest, seed=upstream is not None)
+        path = await self._sharing.ensure_blob(pins, request, size, upstream)
         return await asyncio.to_thread(path.read_bytes)
+
+    def _blob_request(self, digest: str, *, seed: bool = True) -> BlobRequest:
+        return BlobRequest(
+            digest, authorized=self.authorized, public=self.is_public, seed=seed, cached=self._caches_blobs
+        )
 
     def _upstream(self) -> BlobUpstream:
         return (
@@ -123,27 +144,83 @@ class ImagePullSource:
             else self._serving_registry.blob_upstream(self.reference.path)
         )
 
-    async def fetch_manifest(self, pins: GcPinSet, name: str) -> FetchedManifest:
-        """Fetch a manifest into the store by tag or digest. Only the registry may resolve a tag."""
-        if ":" not in name and self._sharing.connected:
-            repository = await self.repository()
-            name = await repository.resolve_digest(name) or name
+    async def resolve(self) -> ManifestHead:
+        """Authorize this pull and return the manifest that its reference names. Raises RegistryError and Unavailable."""
+        if self._head is None:
+            head = await self._query_head()
+            if head is None:
+                self._downloaded = await self._download_manifest(self.reference.digest or self.reference.tag)
+                head = ManifestHead(self._downloaded.digest)
+            self._head = head
             self.authorized = True
-        if ":" in name and (data := await self._manifest_from_cluster(pins, name)):
-            return FetchedManifest(data, _media_type(data), name)
-        manifest = await (await self.repository()).fetch_manifest(name)
-        self.authorized = True
+        return self._head
+
+    async def _query_head(self) -> ManifestHead | None:
+        try:
+            async with asyncio.timeout(OUTAGE_TIMEOUT if self._accepted_digest else None):
+                repository = await self.repository()
+                return await repository.head_manifest(self.reference.digest or self.reference.tag)
+        except (RegistryError, Unavailable, TimeoutError) as error:
+            if not (self._accepted_digest and is_registry_outage(error)):
+                raise
+        self._private = True
+        return ManifestHead(self._accepted_digest)
+
+    async def fetch_root_manifest(self, pins: GcPinSet) -> FetchedManifest:
+        """Fetch the manifest or index that the reference names into the store."""
+        digest = self.reference.digest
+        if digest and not self.authorized:
+            needs_check = digest in self._components.blobs or self._credentials != ANONYMOUS or is_caller_confined()
+            if manifest := await self._manifest_from_cluster(pins, digest):
+                if needs_check:
+                    await self._check_public_digest(digest)
+                return manifest
+        return await self.fetch_manifest(pins, await self.resolve())
+
+    async def _check_public_digest(self, digest: str) -> None:
+        """Confirm that this repository has the digest, because a stored manifest may come from another one.
+
+        An outage is tolerated, unless the user is confined and the cluster registry holds the manifest, possibly for another stack.
+        """
+        if is_caller_confined() and self._cluster_registry and await self._cluster_registry.has_blob(digest):
+            await self.resolve()
+            return
+        try:
+            async with asyncio.timeout(None if self._accepted_digest else OUTAGE_TIMEOUT):
+                await self.resolve()
+        except (RegistryError, Unavailable, TimeoutError) as error:
+            if not is_registry_outage(error):
+                raise
+
+    async def fetch_manifest(self, pins: GcPinSet, head: ManifestHead) -> FetchedManifest:
+        """Fetch the root manifest, or one that it lists, into the store."""
+        if not is_sha256_digest(head.digest):
+            raise InvalidArgument(f"manifest {head.digest!r} needs a sha256 digest")
+        if not self.authorized and (public := await self._manifest_from_cluster(pins, head.digest)):
+            return public
+
+        await self.resolve()
+        manifest = await self._fetch_authorized_manifest(pins, head)
         await self._components.blobs.put(pins, manifest.data)
         return manifest
 
-    async def _manifest_from_cluster(self, pins: GcPinSet, digest: str) -> bytes:
-        """Return the manifest from this node or a peer, or b"" if none has it."""
+    async def _fetch_authorized_manifest(self, pins: GcPinSet, head: ManifestHead) -> FetchedManifest:
+        if self._downloaded and self._downloaded.digest == head.digest:
+            return self._downloaded
+        if head.is_shareable and self._serving_registry is None:  # the cluster registry shares its own downloads
+            read_blob = partial(self._read_blob, pins, head.digest, head.size)
+            return await fetch_shared_manifest(head.digest, head.size, read_blob, self._download_manifest)
+        return await self._manifest_from_cluster(pins, head.digest) or await self._download_manifest(head.digest)
+
+    async def _download_manifest(self, name: str) -> FetchedManifest:
+        return await (await self.repository()).fetch_manifest(name)
+
+    async def _manifest_from_cluster(self, pins: GcPinSet, digest: str) -> FetchedManifest | None:
+        """Return the manifest if this node or a peer has it, and this pull is allowed to read it."""
         with suppress(NotFound, Unavailable):
-            request = BlobRequest(digest, authorized=self.authorized, public=self.is_public, seed=False)
-            path = await self._sharing.ensure_blob(pins, request)
-            self._private = self._private or not self._components.blobs.is_public(digest)
-            return await asyncio.to_thread(path.read_bytes)
-        return b""
+            data = await self._read_blob(pins, digest, None, None)
+            return FetchedManifest(data, read_media_type(data), digest)
+        return None
 
 
 class _RegistryUpstream:
@@ -175,12 +252,3 @@ def _response_offset(response: aiohttp.ClientResponse, offset: int) -> int:
         return 0
     text = response.headers.get("Content-Range", "").removeprefix("bytes ").partition("-")[0]
     return int(text) if text.isdecimal() else offset
-
-
-def _media_type(data: bytes) -> str:
-    """Return the manifest's declared media type, or infer it if the field is missing."""
-    try:
-        raw = msgspec.json.decode(data, type=dict[str, Any])
-    except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"another node sent an invalid manifest: {error}") from None
-    return str(raw.get("mediaType") or (INDEX_TYPE if "manifests" in raw else MANIFEST_TYPE))

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import msgspec
@@ -12,15 +14,14 @@ from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, pull_error
 from worker.images.catalog import StoredImage
 from worker.images.config import CONFIG_TYPES, Descriptor, Manifest, parse_image_config, parse_manifest, without_nulls
-from worker.images.distribution import platforms, retry
-from worker.images.distribution.confined import is_caller_confined
+from worker.images.distribution import platforms
 from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.layerpull import LayerPuller
 from worker.images.distribution.media import DOCKER_SCHEMA1, INDEX_TYPES, MANIFEST_TYPES
 from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import TransferProgressReporter
-from worker.images.distribution.repository import FetchedManifest
+from worker.images.distribution.repository import FetchedManifest, ManifestHead, is_sha256_digest
 from worker.images.distribution.space_limit import check_pull_space
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.layers import Layer, chain_ids
@@ -64,42 +65,49 @@ class ImagePuller:
         platform: str = "",
         all_tags: bool = False,
         collectible: bool = False,
+        accepted_digest: str = "",
     ) -> None:
         """Pull one image, or every tag of a repository. Raises NotFound, Forbidden, Unavailable, InvalidArgument.
 
-        `collectible` means that the pull is for a service, not for a user.
+        `collectible` means that the pull is for a service, not for a user. For `accepted_digest`, see `ImagePullSource`.
         """
         if reference.digest and not reference.digest.startswith("sha256:"):
             raise Unsupported(f"{reference.familiar_reference}: only sha256 digests are supported")
         target = platforms.parse_platform(platform) if platform else None
-        if not all_tags:
-            await self._pull_one(reference.with_default_tag(), credentials, progress, target, collectible)
-            return
-        origin = ImagePullSource(
-            self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
-        )
-        try:
-            async with origin.open():
+        references = [reference.with_default_tag()]
+        if all_tags:
+            async with self.open_source(reference, credentials) as origin:
                 tags = await (await origin.repository()).list_tags()
-        except RegistryError as error:
-            raise pull_error(error, reference) from None
-        for tag in tags:
-            await self._pull_one(reference._replace(tag=tag), credentials, progress, target, collectible)
+            references = [reference._replace(tag=tag) for tag in tags]
 
-    async def _pull_one(
+        for each in references:
+            async with self.open_source(each, credentials, accepted_digest=accepted_digest) as origin:
+                await _ImagePull(self.images, self._layer_puller, origin, progress, collectible).run(target)
+            self.sharing.announce_blobs()
+
+    @asynccontextmanager
+    async def open_source(
         self,
         reference: ImageReference,
         credentials: RegistryCredentials,
-        progress: TransferProgressReporter,
-        platform: Platform | None,
-        collectible: bool,
-    ) -> None:
+        *,
+        accepted_digest: str = "",
+        caches_blobs: bool = False,
+    ) -> AsyncIterator[ImagePullSource]:
+        """Yield the source of a reference's content, and translate the registry's errors in the block."""
         origin = ImagePullSource(
-            self.sharing, self.transport, reference, credentials, self.images.components, self.cluster_registry
+            self.sharing,
+            self.transport,
+            reference,
+            credentials,
+            self.images.components,
+            self.cluster_registry,
+            accepted_digest=accepted_digest,
+            caches_blobs=caches_blobs,
         )
         try:
             async with origin.open():
-                await _ImagePull(self.images, self._layer_puller, origin, progress, collectible).run(platform)
+                yield origin
         except RegistryError as error:
             raise pull_error(error, reference) from None
 
@@ -134,8 +142,6 @@ class _ImagePull:
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
             self._report_result(digest, newer=False)
             return
-        if local is None:
-            await self._check_digest_access()
         with self._components.pins.pin_scope() as pins:
             resolved = await resolve_manifest(self._origin, pins, wanted)
             self._progress.report_status(f"Pulling from {reference.path}", reference.tag or reference.digest)
@@ -154,29 +160,12 @@ class _ImagePull:
         except ShoalError:
             return None
 
-    async def _check_digest_access(self) -> None:
-        """Confirm with the registry that this repository has the digest. A cached manifest may come from another repository.
-
-        An unreachable registry is tolerated, unless the user is confined and the cluster registry holds the manifest. Raises
-        RegistryError and Unavailable.
-        """
-        digest, confined = self._reference.digest, is_caller_confined()
-        if not digest or not (confined or digest in self._components.blobs):
-            return
-        try:
-            await (await self._origin.repository()).resolve_digest(digest)
-        except (RegistryError, Unavailable) as error:
-            unreachable = isinstance(error, Unavailable) or retry.is_transient_http_status(error.status)
-            if not unreachable or (confined and await self._origin.is_in_cluster_registry(digest)):
-                raise
-
     async def _digest_if_up_to_date(self, local: StoredImage | None, platform: Platform | None) -> str:
         """Return the digest if the local image is up to date, otherwise "". Uses HEAD, which does not count toward pull quotas."""
         if local is None or not matches_platform(local, platform or platforms.host_platform()):
             return ""
-        name = self._reference.digest or self._reference.tag
-        digest = self._reference.digest or await (await self._origin.repository()).resolve_digest(name)
-        current = self._find_local(str(_digest_reference(self._reference, digest))) if digest else None
+        digest = self._reference.digest or (await self._origin.resolve()).digest
+        current = self._find_local(str(_digest_reference(self._reference, digest)))
         return digest if current is not None and current.id == local.id else ""
 
     async def _fetch_image(self, pins: GcPinSet, fetched: FetchedManifest, platform: Platform | None) -> StoredImage:
@@ -257,7 +246,7 @@ class _ImagePull:
 
 async def resolve_manifest(origin: ImagePullSource, pins: GcPinSet, platform: Platform | None) -> ResolvedManifest:
     """Resolve a tag or digest to an image manifest, following indexes."""
-    top = fetched = await origin.fetch_manifest(pins, origin.reference.digest or origin.reference.tag)
+    top = fetched = await origin.fetch_root_manifest(pins)
     for _ in range(4):
         if fetched.media_type not in INDEX_TYPES:
             return ResolvedManifest(top.digest, fetched)
@@ -269,7 +258,7 @@ async def resolve_manifest(origin: ImagePullSource, pins: GcPinSet, platform: Pl
         best = platforms.best_platform_index(
             platform or platforms.host_platform(), [entry.platform for entry in entries]
         )
-        fetched = await origin.fetch_manifest(pins, entries[best].digest)
+        fetched = await origin.fetch_manifest(pins, ManifestHead(entries[best].digest, entries[best].size))
     raise InvalidArgument(f"{origin.reference.familiar_reference}: image indexes are nested too deeply")
 
 
@@ -295,16 +284,11 @@ def parse_image_manifest(fetched: FetchedManifest) -> Manifest:
     if manifest.config.media_type not in CONFIG_TYPES:
         raise Unsupported(f"unsupported config media type {manifest.config.media_type!r}: not a container image")
     for blob in (manifest.config, *manifest.layers):
-        if not _is_digest(blob.digest) or blob.size < 0:
+        if not is_sha256_digest(blob.digest) or blob.size < 0:
             raise InvalidArgument(
                 f"invalid manifest {fetched.digest}: blob {blob.digest!r} needs a sha256 digest and a non-negative size"
             )
     return manifest
-
-
-def _is_digest(text: str) -> bool:
-    algorithm, _, code = text.partition(":")
-    return algorithm == "sha256" and len(code) == 64 and not code.strip("0123456789abcdef")
 
 
 def _digest_reference(reference: ImageReference, digest: str) -> ImageReference:

@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 import aiohttp
@@ -15,12 +16,12 @@ from common.aio.bounded_reads import read_bounded, read_first_bytes
 from common.errors import InvalidArgument, ShoalError, Unavailable
 from common.net.error_messages import describe_request_error
 from common.text.image_reference import ImageReference
-from worker.host.registry_errors import RegistryError
+from worker.host.registry_errors import RegistryError, TokenDenied
 from worker.images.config import digest_of
 from worker.images.distribution import challenge, retry
 from worker.images.distribution.credentials import RegistryCredentials
 from worker.images.distribution.endpoints import RegistryEndpoint, registry_endpoints
-from worker.images.distribution.media import MANIFEST_ACCEPT
+from worker.images.distribution.media import DOCKER_SCHEMA1, MANIFEST_ACCEPT
 from worker.images.distribution.tokens import RegistryAuthorizer
 from worker.images.distribution.transport import (
     NETWORK_ERRORS,
@@ -47,6 +48,29 @@ class FetchedManifest(NamedTuple):
     data: bytes
     media_type: str
     digest: str
+
+
+class ManifestHead(NamedTuple):
+    """Identifies a manifest that has not been downloaded. `size` is 0 if it is unknown."""
+
+    digest: str
+    size: int = 0
+
+    @property
+    def is_shareable(self) -> bool:
+        return is_sha256_digest(self.digest) and 0 < self.size <= MAX_JSON_BYTES
+
+
+def is_sha256_digest(text: str) -> bool:
+    algorithm, _, code = text.partition(":")
+    return algorithm == "sha256" and len(code) == 64 and not code.strip("0123456789abcdef")
+
+
+def is_registry_outage(error: Exception) -> bool:
+    """Return whether the registry has neither granted nor denied the request."""
+    if isinstance(error, RegistryError):
+        return retry.is_transient_http_status(error.status) or error.status >= 500
+    return isinstance(error, (Unavailable, TimeoutError))
 
 
 class RegistryRepositoryClient:
@@ -124,31 +148,30 @@ class RegistryRepositoryClient:
         digest = digest_of(response.body)
         if ":" in name and digest != name:
             raise InvalidArgument(f"manifest verification failed for digest {name}: the registry sent {digest}")
-        return FetchedManifest(response.body, response.headers.get("Content-Type", "").split(";")[0].strip(), digest)
+        return FetchedManifest(response.body, _content_type(response), digest)
 
-    async def resolve_digest(self, name: str) -> str:
-        """Resolve a tag to its current digest with HEAD, or return "" if the registry does not report one.
+    async def head_manifest(self, name: str) -> ManifestHead | None:
+        """Look up a tag or digest with HEAD, which does not count toward pull quotas. Raises RegistryError and Unavailable.
 
-        If HEAD fails, fall back to GET: some registries do not support HEAD, and a HEAD response has no error message.
+        None means that the caller needs GET: some registries do not support HEAD, and a HEAD response has no error message.
         """
         try:
             response = await self.request_with_retry(
                 "HEAD", f"{self.base_url}/manifests/{name}", headers={"Accept": MANIFEST_ACCEPT}
             )
         except RegistryError as error:
-            if error.status == 429:
-                raise  # a GET would count against the same limit
-            return (await self.fetch_manifest(name)).digest
-        return response.headers.get("Docker-Content-Digest", "")
+            if is_registry_outage(error) and error.status != HTTPStatus.NOT_IMPLEMENTED:
+                raise
+            lacks_scope = error.status == HTTPStatus.UNAUTHORIZED and error.code == "DENIED"
+            if lacks_scope or isinstance(error, TokenDenied):
+                raise  # a GET would only repeat the failed login
+            return None
 
-    async def fetch_small_blob(self, digest: str) -> bytes:
-        """Fetch and verify a small blob, such as a config."""
-        response = await self.request_with_retry("GET", f"{self.base_url}/blobs/{digest}")
-        if (actual := digest_of(response.body)) != digest:
-            raise InvalidArgument(
-                f"filesystem layer verification failed for digest {digest}: the registry sent {actual}"
-            )
-        return response.body
+        digest = name if ":" in name else response.headers.get("Docker-Content-Digest", "")
+        if not is_sha256_digest(digest) or _content_type(response) in DOCKER_SCHEMA1:
+            return None
+        length = response.headers.get("Content-Length", "")
+        return ManifestHead(digest, int(length) if length.isdecimal() else 0)
 
     async def list_tags(self) -> list[str]:
         """Return all tags, following pagination."""
@@ -165,6 +188,10 @@ class RegistryRepositoryClient:
             location = link[1:].partition(">")[0]
             url = location if "://" in location else f"{self.endpoint.url}{location}"
         return tags
+
+
+def _content_type(response: RegistryResponse) -> str:
+    return response.headers.get("Content-Type", "").split(";")[0].strip()
 
 
 class RegistryRetryState:
@@ -242,7 +269,9 @@ async def _is_usable(repository: RegistryRepositoryClient) -> bool:
     if repository.endpoint.mirror:
         reference = repository.reference
         try:
-            await repository.resolve_digest(reference.digest or reference.tag or "latest")
+            name = reference.digest or reference.tag or "latest"
+            if await repository.head_manifest(name) is None:
+                await repository.fetch_manifest(name)
         except RegistryError:
             return False
         return True

@@ -60,8 +60,10 @@ class PeerBlobSharing:
             if request.digest not in self._components.blobs:
                 size = await self._query_size(request) if size is None else size
                 await self._fetch(pins, request, size, self.blob_source(request, upstream))
-        if request.public:
-            self._components.blobs.mark_public([request.digest])
+            elif upstream is None and not (request.authorized or self._components.blobs.is_public(request.digest)):
+                raise NotFound(f"blob {request.digest} is private, and its registry has not authorized this request")
+            if request.public:
+                self._components.blobs.mark_public([request.digest])
         if request.cached:
             self._components.blobs.mark_cached(request.digest)
         self._components.blobs.touch(request.digest)

@@ -93,6 +93,14 @@ class RegistryMetadataClient:
         request = registry_api.FindBlobSources(node_id=self.node_id, digest=digest)
         return (await self._call(registry_api.FIND_SOURCES, request, registry_api.BlobSources)).sources
 
+    async def find_accepted_digest(self, task_id: str, image: str) -> str:
+        request = registry_api.TaskImageRequest(node_id=self.node_id, task_id=task_id, image=image)
+        return (await self._call(registry_api.FIND_ACCEPTED_IMAGE, request, registry_api.AcceptedDigest)).digest
+
+    async def put_accepted_image(self, task_id: str, image: str, digest: str) -> None:
+        request = registry_api.PutAcceptedImage(node_id=self.node_id, task_id=task_id, image=image, digest=digest)
+        await self._call(registry_api.PUT_ACCEPTED_IMAGE, request, type(None))
+
     async def usage(self) -> registry_api.RegistryUsage:
         return await self._call(registry_api.USAGE, registry_api.RegistryMessage(), registry_api.RegistryUsage)
 

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
+from functools import partial
 from typing import NamedTuple
 
 import structlog
@@ -31,6 +32,7 @@ from worker.images.distribution.repository import (
     RegistryRetryState,
     open_registry_repository,
 )
+from worker.images.distribution.shared_manifest import fetch_shared_manifest
 from worker.images.distribution.transport import NETWORK_ERRORS, RegistryTransport
 from worker.images.p2p.body import BatchedBodyReader
 from worker.images.p2p.partial_blob import BlobStream
@@ -39,6 +41,7 @@ from worker.images.registry.content import RegistryContentStore, ReplicaBlobUpst
 from worker.images.registry.metadata import RegistryMetadataClient
 
 TAG_TTL = 60.0  # seconds before a tag is revalidated
+REVALIDATION_TIMEOUT = 5.0  # seconds to wait for the upstream before a cached tag is served
 UNREACHABLE_ERRORS = (Unavailable, *NETWORK_ERRORS)
 
 log = structlog.get_logger()
@@ -111,18 +114,14 @@ class PullThroughCache:
         """Return the upstream's manifest, or None if not found. If the upstream is down, use the cache or raise Unavailable."""
         if stored is not None and (names.is_digest(reference) or _is_fresh(stored)):
             return stored
-        async with self._locks[f"{cached.repository} {reference}"]:
-            stored = (await self._metadata.find_manifest(cached.repository, reference)).manifest
-            if stored is not None and _is_fresh(stored):
-                return stored
-            try:
-                return await self._refresh_manifest(cached, reference, stored)
-            except RegistryError as rejection:
-                if rejection.status in (401, 403, 404):
-                    return None
-                reason = rejection.text
-            except UNREACHABLE_ERRORS as error:
-                reason = str(error) or type(error).__name__
+        try:
+            return await self._refresh_manifest(cached, reference, has_fallback=stored is not None)
+        except RegistryError as rejection:
+            if rejection.status in (401, 403, 404):
+                return None
+            reason = rejection.text
+        except UNREACHABLE_ERRORS as error:
+            reason = str(error) or type(error).__name__
         if stored is None:
             raise Unavailable(
                 f"upstream registry {cached.upstream.name} is unavailable, and {reference} is not cached: {reason}"
@@ -130,16 +129,25 @@ class PullThroughCache:
         log.info("upstream registry unavailable, serving cached manifest", registry=cached.upstream.name, reason=reason)
         return stored
 
-    async def _refresh_manifest(
-        self, cached: PullThroughRepository, reference: str, stored: Manifest | None
-    ) -> Manifest:
-        async with self._open_upstream(cached) as repository:
-            if stored is not None and await repository.resolve_digest(reference) == stored.digest:
-                data = await self._content.read(stored.content_digest, stored.size)
-                fetched = FetchedManifest(data, stored.media_type, stored.digest)
-            else:
-                fetched = await repository.fetch_manifest(reference)
-        return await self._store_manifest(cached, reference, fetched)
+    async def _refresh_manifest(self, cached: PullThroughRepository, reference: str, *, has_fallback: bool) -> Manifest:
+        timeout = asyncio.timeout(REVALIDATION_TIMEOUT if has_fallback else None)
+        async with timeout, self._locks[f"{cached.repository} {reference}"]:
+            stored = (await self._metadata.find_manifest(cached.repository, reference)).manifest
+            if stored is not None and _is_fresh(stored):
+                return stored
+
+            async with self._open_upstream(cached) as repository:
+                head = await repository.head_manifest(reference)
+                timeout.reschedule(None)
+                if head and stored and head.digest == stored.digest:
+                    data = await self._content.read(stored.content_digest, stored.size)
+                    fetched = FetchedManifest(data, stored.media_type, stored.digest)
+                elif head and head.is_shareable:
+                    read_blob = partial(self._content.read, head.digest, head.size)
+                    fetched = await fetch_shared_manifest(head.digest, head.size, read_blob, repository.fetch_manifest)
+                else:
+                    fetched = await repository.fetch_manifest(reference)
+            return await self._store_manifest(cached, reference, fetched)
 
     async def _store_manifest(
         self, cached: PullThroughRepository, reference: str, fetched: FetchedManifest
@@ -164,6 +172,9 @@ class PullThroughCache:
                 allow_missing=True,
             )
         )
+        for blob in info.blobs:
+            if names.is_sha256(blob.digest) and blob.digest in self._content:  # no download will queue it
+                self.record_fetched(cached, blob.digest)
         return manifest
 
     # -- blobs

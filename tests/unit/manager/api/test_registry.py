@@ -283,7 +283,7 @@ async def test_pull_through_cache_registers_blobs_before_fetching_them(manager: 
         registry_api.FoundBlob,
     )
     assert response.blob == make_blob("layer")
-    assert stored_content(manager, "layer").holders == []
+    assert manager.store.view().get(RegistryContent, fake_digest("layer")) is None
 
 
 async def test_usage_counts_each_blob_once(manager: Api) -> None:

@@ -25,7 +25,7 @@ def pulled_images(image: str, policy: str, *local_images: str, confined: bool = 
             raise NotFound(f"No such image: {name}")
         return Mock()
 
-    async def pull_quietly(reference: ImageReference, *_: Any, collectible: bool) -> None:
+    async def pull_quietly(reference: ImageReference, *_: Any, collectible: bool, accepted_digest: str) -> None:
         assert collectible
         pulled.append(reference.familiar_reference)
 

@@ -1,0 +1,74 @@
+"""Records the images for which an outside registry has accepted a service's credentials (`Service.accepted_images`).
+
+While that registry is unavailable, the record lets the service's tasks fetch the image from other nodes. It outlives a rotation of the
+credentials, and ends when the registry denies them. A service has at most one entry for each image of its stored task templates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from common.errors import Forbidden, InvalidArgument
+from common.model import Service, Task, TaskSpec
+from common.model.feature_gates import ACCEPTED_IMAGES
+from common.protocol.registry_api import AcceptedDigest, PutAcceptedImage, TaskImageRequest
+from common.specs.project_mounts import mounted_images
+from common.text.image_reference import ImageReference, parse_reference
+from manager.state.specs import task_spec
+from manager.store.base import Change, PutObject, StoreView
+from manager.validation.version_skew import check_managers_support
+
+
+def find_accepted_digest(view: StoreView, request: TaskImageRequest) -> AcceptedDigest:
+    service, reference = _authorize_request(view, request)
+    if not reference.digest:
+        return AcceptedDigest(digest=service.accepted_images.get(str(reference), ""))
+
+    accepted = {(parse_reference(name).name, digest) for name, digest in service.accepted_images.items()}
+    return AcceptedDigest(digest=reference.digest if (reference.name, reference.digest) in accepted else "")
+
+
+def put_accepted_image(view: StoreView, request: PutAcceptedImage) -> tuple[Sequence[Change], None]:
+    service, reference = _authorize_request(view, request)
+    names = _service_image_names(service)
+    accepted = {name: digest for name, digest in service.accepted_images.items() if name in names}
+    if request.digest:
+        digest = parse_reference(f"{reference.name}@{request.digest}").digest
+        if reference.digest not in ("", digest):
+            raise InvalidArgument(f"image {request.image} cannot have the digest {digest}")
+        accepted[str(reference)] = digest
+    else:
+        accepted = {name: digest for name, digest in accepted.items() if parse_reference(name).name != reference.name}
+
+    if accepted == service.accepted_images:
+        return [], None
+    return [PutObject(replace(service, accepted_images=accepted))], None
+
+
+def _authorize_request(view: StoreView, request: TaskImageRequest) -> tuple[Service, ImageReference]:
+    """Return the service and the image. Raises Forbidden unless the node's task uses that image."""
+    check_managers_support(view, ACCEPTED_IMAGES, "records of registry access")
+    reference = parse_reference(request.image).with_default_tag()
+    task = view.get(Task, request.task_id)
+    if task is not None and task.node_id == request.node_id and not task.status.state.terminal:
+        service = view.get(Service, task.service_id)
+        if service is not None and str(reference) in _image_names(task_spec(view, task)):
+            return service, reference
+    raise Forbidden(f"node {request.node_id} has no task {request.task_id} with the image {request.image}")
+
+
+def _service_image_names(service: Service) -> set[str]:
+    templates = [service.spec.task_template, *service.past_templates.values()]
+    if service.previous_spec:
+        templates.append(service.previous_spec.task_template)
+    return {name for template in templates for name in _image_names(template)}
+
+
+def _image_names(template: TaskSpec | None) -> Iterator[str]:
+    if template and (container := template.container_spec):
+        for image in (container.image, *mounted_images(container.mounts)):
+            with suppress(InvalidArgument):
+                yield str(parse_reference(image).with_default_tag())

@@ -1,0 +1,135 @@
+"""Tests that nodes share manifests, and which tasks get a private image from their peers while its registry is unavailable."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+from msgspec.structs import replace
+
+from common.errors import NotFound
+from common.protocol.wire import Assignments, ServiceCredentials
+from common.settings import DaemonSettings
+from common.text.image_reference import parse_reference
+from tests.harness.images import layer
+from tests.harness.peer_cluster import PeerCluster, PeerNode
+from tests.harness.registry import OCI, FakeRegistry
+from tests.harness.tasks import task
+from worker.agent.accepted_images import AcceptedImageReporter
+from worker.agent.image_access import authorize_task_images
+from worker.agent.images import ensure_task_images
+from worker.images.distribution import origin, retry
+from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials, encode_auth_header
+from worker.images.distribution.distribution import RegistryOperations
+from worker.images.distribution.platforms import host_platform
+from worker.images.p2p import locator
+
+SETTINGS = DaemonSettings(insecure_registries=["127.0.0.0/8"])
+
+
+class Site:
+    """Holds a private registry, three nodes and the managers' records. A task has the ID of its service."""
+
+    def __init__(self, registry: FakeRegistry, nodes: list[PeerNode]) -> None:
+        self.registry = registry
+        self.nodes = nodes
+        self.clients = [RegistryOperations(SETTINGS, node.store, node.sharing) for node in nodes]
+        self.records: dict[tuple[str, str], str] = {}
+        self.credentials = RegistryCredentials(username="me", password="right")
+
+        registry.token = "token"
+        architecture = host_platform().architecture
+        entry = registry.image("child", [layer({"file": b"data"})], architecture=architecture, Volumes={"/data": {}})
+        entry["platform"] = {"os": "linux", "architecture": architecture}
+        self.digest = registry.manifest("1", f"{OCI}index.v1+json", {"manifests": [entry]})["digest"]
+        self.tag = f"{registry.host}/app:1"
+        self.pinned = f"{self.tag}@{self.digest}"
+
+    async def find_accepted_digest(self, task_id: str, image: str) -> str:
+        return self.records.get((task_id, image), "")
+
+    async def put_accepted_image(self, task_id: str, image: str, digest: str) -> None:
+        self.records[task_id, image] = digest
+
+    async def start_task(self, node: int, image: str, service: str = "web", *, confined: bool = False) -> None:
+        store = self.nodes[node].store
+        client = self.clients[node]
+        new_task = replace(task(image=image), id=service, service_id=service, confined=confined)
+        login = ServiceCredentials(id=service, header=encode_auth_header(self.credentials))
+        assignments = Assignments(tasks={service: new_task}, accounts={service: login})
+        await ensure_task_images(store, client, new_task, assignments, self)
+        await authorize_task_images(store, client, new_task, assignments, list, self)
+
+        reporter = AcceptedImageReporter(store, client, self)
+        reporter.set_desired(assignments, confirmed=True)
+        await reporter.report_pending()
+
+
+@pytest.fixture
+async def site(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
+    monkeypatch.setattr(locator, "FULL_REPORT_JITTER", 0.0)
+    monkeypatch.setattr(retry, "MAX_ATTEMPTS", 1)
+    registry = FakeRegistry()
+    cluster = PeerCluster()
+    async with registry.serve(), cluster.stack:
+        yield Site(registry, [await cluster.add_node(name) for name in "abc"])
+
+
+@pytest.mark.parametrize("is_public", [False, True])
+async def test_inspection_and_concurrent_pulls_download_everything_once(site: Site, is_public: bool) -> None:
+    if is_public:
+        site.registry.token = ""
+        site.credentials = ANONYMOUS
+    inspection = site.clients[0].list_volumes(parse_reference(site.tag), site.credentials)
+    results = await asyncio.gather(inspection, site.start_task(1, site.pinned), site.start_task(2, site.tag))
+    await site.start_task(0, site.pinned)
+
+    assert results[0] == ["/data"]
+    downloads = [path for method, path, _ in site.registry.requests if method == "GET" and "/app/" in path]
+    assert len(downloads) == 4, "the index, the manifest, the config and the layer"
+
+
+@pytest.mark.parametrize("outage", ["timeout", "429", "503"])
+async def test_task_starts_from_peers_during_an_outage(
+    site: Site, outage: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await site.start_task(0, site.tag, "unpinned")
+    await site.start_task(0, site.pinned)  # needs no pull
+    if outage == "timeout":
+        monkeypatch.setattr(origin, "OUTAGE_TIMEOUT", 0.05)
+        site.registry.hangs = True
+    else:
+        site.registry.outage_status = int(outage)
+
+    await site.start_task(1, site.pinned, confined=True)
+    await site.start_task(2, site.tag, "unpinned")
+    assert not any(node.store.components.blobs.is_public(site.digest) for node in site.nodes)
+
+
+async def test_pull_limit_falls_back_to_the_accepted_digest_of_a_moved_tag(site: Site) -> None:
+    await site.start_task(0, site.tag)
+    site.registry.image("1", [])
+    site.registry.limits_pulls = True
+    await site.start_task(1, site.tag)
+    assert site.nodes[1].store.find(site.tag).id == site.nodes[0].store.find(site.tag).id
+
+
+async def test_naming_a_digest_grants_nothing(site: Site) -> None:
+    await site.start_task(0, site.pinned)
+    site.registry.outage_status = 503
+    with pytest.raises(NotFound, match="503"):
+        await site.start_task(1, site.pinned, "other")
+    with pytest.raises(NotFound, match="503"):
+        await site.start_task(0, f"{site.registry.host}/other@{site.digest}")
+    assert not site.nodes[0].store.components.blobs.is_public(site.digest)
+
+
+@pytest.mark.parametrize("status", [401, 403])
+async def test_denial_fails_the_task_and_ends_the_record(site: Site, status: int) -> None:
+    await site.start_task(0, site.pinned)
+    site.registry.outage_status = status
+    with pytest.raises(NotFound, match="pull access denied"):
+        await site.start_task(1, site.pinned)
+
+    site.registry.outage_status = 503
+    with pytest.raises(NotFound, match="503"):
+        await site.start_task(1, site.pinned)
