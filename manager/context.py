@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from common.auth import caller
+from common.protocol.store_api import RAFT_LOCATION, StoreLocation
 from manager.state import audit
 from manager.state.commit_inputs import record_unapproved_changes
 from manager.state.scoped_view import view_for_caller
@@ -36,6 +37,7 @@ class Context:
     node_id: str
     address_pools: Sequence[str]
     hostname_checker: HostnameChecker = field(default_factory=HostnameChecker)
+    store_location: StoreLocation = RAFT_LOCATION
 
     @property
     def view(self) -> StoreView:

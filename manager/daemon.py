@@ -16,13 +16,14 @@ import structlog
 from aiohttp import web
 
 from common.disk_settings import parse_image_retention
-from common.errors import Conflict, NoSpace, Unavailable
+from common.errors import NoSpace, Unavailable
 from common.identity import NodeIdentity
 from common.identity.manager_start import ManagerStartParams
 from common.identity.tls import NodeTlsContexts
 from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
+from common.protocol.store_api import StoreLocation
 from common.settings import DaemonSettings
 from manager.api.followed_name import FollowedNameApi
 from manager.api.oidc import OidcApi
@@ -37,6 +38,7 @@ from manager.controllers.registry_credentials.endpoints import RegistryCredentia
 from manager.controllers.runner import run_controllers
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.remote.managers import NoRemoteManagers, RemoteManagersClient
+from manager.dispatcher.store_access import require_store_access
 from manager.dispatcher.usage.recorder import UsageRecorder
 from manager.gc_tuning import run_periodic_gc
 from manager.local_daemon import LocalDaemonClient
@@ -47,10 +49,11 @@ from manager.metrics import LatencyHistograms, MetricsEndpoint
 from manager.recovery.backup.endpoints import ClusterBackupEndpoints
 from manager.recovery.backup.restoring import capture_backup
 from manager.recovery.migration.endpoints import StoreMigrationEndpoints
-from manager.recovery.migration.store_location import StoreLocation
-from manager.recovery.migration.switchover import StoreRedirect, poll_store_location, serve_across_migrations
+from manager.recovery.migration.selection import StoreSelector, holds_node_state
+from manager.recovery.migration.store_location import keep_revision_recorded, record_open_store, with_store_location
+from manager.recovery.migration.switchover import poll_store_location, query_store_location, serve_across_migrations
 from manager.stacks.rotated_service import keep_rotated_values
-from manager.state.bootstrap import bootstrap_changes, check_cluster_membership, describe_local_node
+from manager.state.bootstrap import bootstrap_changes, describe_local_node
 from manager.state.vault import Vault
 from manager.store.raft.membership import ConsensusGroup
 from manager.store.store import StateStore, open_store
@@ -73,7 +76,7 @@ async def run_manager(settings: DaemonSettings, start: ManagerStartParams, updat
         await serve_across_migrations(
             settings,
             identity.node_id,
-            lambda effective: _serve(effective, settings, start, tls, vault),
+            lambda: _serve(settings, start, tls, vault),
             raft_log_encryption_keys(start.identity),
         )
         updater.cancel()
@@ -92,20 +95,23 @@ def _record_store_error(file: Path) -> Iterator[None]:
 
 
 async def _serve(
-    effective: DaemonSettings,
     settings: DaemonSettings,
     start: ManagerStartParams,
     tls: NodeTlsContexts | None,
     keys: Vault,
 ) -> None:
-    """Serve from the store that `effective` selects. Raises StoreMoved if the cluster state migrates to another store."""
+    """Serve from the store that holds this node's state. Raises StoreMoved if the cluster state migrates to another store."""
     identity = start.identity
-    backend, histograms = open_store_log(effective, start, tls), LatencyHistograms()
+    histograms = LatencyHistograms()
+    selector = StoreSelector(
+        settings, identity, raft_log_encryption_keys(identity), partial(_query_managers, identity, tls)
+    )
     async with AsyncExitStack() as stack:
         with _record_store_error(settings.store_error_file):
+            location = await selector.select()
+            backend = open_store_log(with_store_location(settings, location), start, tls)
             store = await stack.enter_async_context(open_store(backend.log, observe=histograms.commits.observe))
-        if tls is None:
-            _check_store_ownership(store, identity.node_id)
+            selector.check_opened(store.view())
         vault = keys.with_key_selector(lambda: next((cluster.key for cluster in store.view().all(Cluster)), ""))
         managers = (
             await stack.enter_async_context(_connect_to_managers(backend.group, identity.node_id, tls))
@@ -122,8 +128,18 @@ async def _serve(
             usage=UsageRecorder(settings.root / "usage"),
             unseal=vault.unseal,
         )
-        context = Context(store, dispatcher, vault, backend.group, identity.node_id, settings.overlay_address_pools)
-        migration = StoreMigrationEndpoints(store, settings, identity.node_id)
+        context = Context(
+            store,
+            dispatcher,
+            vault,
+            backend.group,
+            identity.node_id,
+            settings.overlay_address_pools,
+            store_location=location,
+        )
+        migration = StoreMigrationEndpoints(
+            store, settings, identity.node_id, location, partial(require_store_access, dispatcher)
+        )
         retention = parse_image_retention(settings.image_retention)
         loops = create_control_loops(
             vault=vault,
@@ -142,6 +158,7 @@ async def _serve(
         backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
         group = await stack.enter_async_context(asyncio.TaskGroup())
         group.create_task(run_periodic_gc(), name="gc")
+        group.create_task(_record_store(settings.root, location, store, identity), name="store record")
         group.create_task(store.wait_for_migration(), name="migration")
         group.create_task(_sync_snapshot_policy(store, backend.set_snapshot_policy), name="snapshot policy")
         group.create_task(_compact_removed_kinds(store, backend.force_compaction), name="log compaction")
@@ -154,7 +171,8 @@ async def _serve(
             group.create_task(_bootstrap(store, identity.node_id, settings.overlay_address_pools), name="bootstrap")
         else:
             group.create_task(
-                _detect_missed_migration(settings, store, backend.group, identity, tls), name="store location"
+                _detect_missed_migration(settings.root, location, store, backend.group, identity, tls),
+                name="store location",
             )
             tls_routes = tls_port_routes(backend, context, migration, metrics, tickets)
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
@@ -215,13 +233,24 @@ async def _compact_removed_kinds(store: StateStore, compact: Callable[[], None])
             compact()
 
 
-def _check_store_ownership(store: StateStore, node_id: str) -> None:
-    """Raise StoreRedirect if the store holds another cluster, whose state this node must not serve."""
-    try:
-        check_cluster_membership(store.view(), node_id)
-    except Conflict as error:  # stay standalone until this node joins that cluster
-        log.warning("store belongs to another cluster, using local state", reason=error.message)
-        raise StoreRedirect(StoreLocation("raft")) from None
+async def _query_managers(identity: NodeIdentity, tls: NodeTlsContexts | None) -> StoreLocation | None:
+    if tls is None:
+        return None
+    return await query_store_location({*identity.managers} - {identity.advertise}, tls.client)
+
+
+async def _record_store(root: Path, location: StoreLocation, store: StateStore, identity: NodeIdentity) -> None:
+    """Record the store as soon as it holds this node's state."""
+    await _wait_for_node_state(store, identity)
+    await record_open_store(root, location, store)
+    if location.is_etcd:
+        await keep_revision_recorded(root, location, store)
+
+
+async def _wait_for_node_state(store: StateStore, identity: NodeIdentity) -> None:
+    events = store.watch()
+    while not holds_node_state(store.view(), identity):
+        await anext(events)
 
 
 async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> None:
@@ -246,14 +275,20 @@ async def _connect_to_managers(
 
 
 async def _detect_missed_migration(
-    settings: DaemonSettings, store: StateStore, group: ConsensusGroup, identity: NodeIdentity, tls: NodeTlsContexts
+    root: Path,
+    location: StoreLocation,
+    store: StateStore,
+    group: ConsensusGroup,
+    identity: NodeIdentity,
+    tls: NodeTlsContexts,
 ) -> None:
     def is_orphaned() -> bool:
         has_leader = any(member.leader for member in group.members())
         return not has_leader or store.view().get(Cluster, identity.cluster_id) is None
 
     await poll_store_location(
-        settings,
+        root,
+        location,
         lambda: {*(m.address for m in group.members()), *identity.managers} - {"", identity.advertise},
         tls.client,
         is_orphaned,

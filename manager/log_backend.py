@@ -80,9 +80,7 @@ def _open_raft_log(directory: Path, start: ManagerStartParams, tls: NodeTlsConte
         )
     from manager.store.raft.joining import join_raft_group, raft_join_route
     from manager.store.raft.peers import RaftPeerTransport
-    from manager.store.raft.seeding import activate_staged_raft_log
 
-    activate_staged_raft_log(directory, keys)  # if a backup was restored on this node
     peers = RaftPeerTransport(identity.node_id, identity.advertise, context=lambda: tls.client, identify=_peer_node_id)
     log = RaftLog(
         directory,

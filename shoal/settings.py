@@ -26,7 +26,7 @@ from common.host import requirements
 from common.host.subids import resolve_subids
 from common.identity.file import is_in_cluster
 from common.net.registry_address import registry_listen_addresses
-from common.net.store_address import check_store_address
+from common.net.store_address import check_store_address, check_store_certificate_flags
 from common.settings import DaemonSettings, group_id, settings_from_values
 from common.specs.node_resources import parse_node_resources
 from common.text.addresses import split_address
@@ -365,10 +365,7 @@ def _check_web_log(text: str) -> None:
 def _check_store(settings: DaemonSettings) -> None:
     check_store_address(settings.store, settings.store_prefix)
     configured = [name for name in ("store_ca", "store_cert", "store_key") if getattr(settings, name)]
-    if bool(settings.store_cert) != bool(settings.store_key):
-        raise InvalidArgument("--store-cert and --store-key must be used together")
-    if settings.store_cert and not settings.store_ca:
-        raise InvalidArgument("--store-cert requires --store-ca, which enables TLS for etcd")
+    check_store_certificate_flags(settings.store_ca, settings.store_cert, settings.store_key)
     for name in configured:
         if not Path(getattr(settings, name)).is_file():
             raise InvalidArgument(f"{name.replace('_', '-')} {getattr(settings, name)!r} is not a file")

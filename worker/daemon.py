@@ -64,6 +64,7 @@ from worker.api import (
     registry_admin,
     server,
     stats,
+    store_certificates,
     streams,
     swarm,
     system,
@@ -529,5 +530,6 @@ class WorkerDaemon:
             *image_presence.routes(self._images),
             *dashboard.routes(builder, manager),
             *swarm.routes(SwarmLifecycle(settings, membership, manager, self._node_health.announce_leave)),
+            *store_certificates.routes(settings),
             *cluster.routes(settings, self._networks, containers, manager),
         ]

@@ -42,7 +42,7 @@ events and state of a node    -       -       see  -    /events /system /shoal/v
 images on nodes, and builds   build   -       see  -    /images /build /shoal/v1/build /shoal/v1/content
 BuildKit, commits, Git sync   -       -       -    -    /commit /grpc /session /shoal/v1/repository
 plugins                       -       -       see  -    /plugins
-the swarm                     -       -       -    -    /swarm
+the swarm                     -       -       -    -    /swarm /shoal/v1/store-certificates
 audit log and cluster backup  -       -       -    -    /shoal/v1/cluster/audit /shoal/v1/cluster/backup
 cluster state                 -       -       -    -    /shoal/v1/cluster/migrate /shoal/v1/cluster/restore /shoal/v1/cluster/store
 disaster recovery             -       -       -    -    /shoal/v1/cluster/recover

@@ -122,6 +122,8 @@ POST   /plugins/{name}/set
 POST   /plugins/{name}/upgrade
 
 GET    /swarm                                                            managers
+GET    /shoal/v1/store-certificates
+POST   /shoal/v1/store-certificates
 POST   /swarm/init
 POST   /swarm/join
 POST   /swarm/leave

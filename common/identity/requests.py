@@ -19,6 +19,7 @@ from common.identity.csr import generate_key_and_csr, make_csr
 from common.identity.identity import NodeIdentity
 from common.identity.tls import NodeTlsContexts, pinned_roots_tls_context
 from common.identity.token import JoinToken
+from common.protocol.store_api import StoreLocation
 
 ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH = (
     f"/shoal/v1/ca/{name}" for name in ("roots", "join", "renew", "revive", "stand-in")
@@ -26,13 +27,29 @@ ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH =
 
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Requests a first certificate. `features` is as in NodeDescription."""
+    """Requests a first certificate. `features` is as in NodeDescription.
+
+    With `wants_store_check`, a node that would become a manager on etcd gets a StoreCheckResponse instead, and does not join yet.
+    """
 
     token: str
     csr: str  # PEM; only its public key is used
     hostname: str = ""
     availability: str = "active"
     features: tuple[str, ...] = msgspec.field(name="knows", default=("domainname", "users"))
+    wants_store_check: bool = False
+
+
+class StoreCheckResponse(msgspec.Struct, frozen=True):
+    store_to_check: StoreLocation
+
+
+class StoreCheckRequired(Exception):
+    """Signals that the node must check its access to `location`, and then repeat its join request."""
+
+    def __init__(self, location: StoreLocation) -> None:
+        super().__init__(f"cluster state is stored in {location}")
+        self.location = location
 
 
 class RenewCertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,10 +93,11 @@ async def fetch_root_certificate(address: str, token: str) -> str:
 
 
 async def request_join(address: str, root: str, request: JoinRequest) -> CertificateResponse:
-    """Join through the manager at `address`, whose certificate must chain to `root`."""
-    return _decode_response(
-        await call_manager_once("POST", address, JOIN_PATH, pinned_roots_tls_context(root), request)
-    )
+    """Join through the manager at `address`, whose certificate must chain to `root`. Raises StoreCheckRequired."""
+    response = await call_manager_once("POST", address, JOIN_PATH, pinned_roots_tls_context(root), request)
+    with suppress(msgspec.DecodeError):
+        raise StoreCheckRequired(msgspec.json.decode(response, type=StoreCheckResponse).store_to_check)
+    return _decode_response(response)
 
 
 async def request_certificate_renewal(address: str, context: ssl.SSLContext, csr: str) -> CertificateResponse:

@@ -23,6 +23,13 @@ def check_store_address(store: str, prefix: str) -> None:
         )
 
 
+def check_store_certificate_flags(ca: str, cert: str, key: str) -> None:
+    if bool(cert) != bool(key):
+        raise InvalidArgument("--store-cert and --store-key must be used together")
+    if cert and not ca:
+        raise InvalidArgument("--store-cert requires --store-ca, which enables TLS for etcd")
+
+
 def etcd_urls(store: str, *, tls: bool = False) -> list[str]:
     """Return the URL of each member in an etcd:// address. Raises InvalidArgument."""
     if "@" in store:

@@ -39,6 +39,7 @@ from common.model.service import TargetPorts
 from common.protocol.checkup import DoctorFinding
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
+from common.protocol.store_api import StoreLocation
 from common.version import VERSION
 
 PROTOCOL = 1
@@ -306,7 +307,8 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
     """Requests a comparison of the node's kernel with the desired state of `networks` (names or IDs; empty for all).
 
     With `repair`, differences are fixed. With `all_checks`, all other node checks run too. `digest` covers the assignments sent before
-    this request. With `data_path`, the node only runs that round of a data path test.
+    this request. With `data_path`, the node only runs that round of a data path test. With `store`, it only checks that it
+    can read that store.
     """
 
     id: str
@@ -315,6 +317,7 @@ class NetworkRequest(Message, frozen=True, kw_only=True):
     digest: str = ""
     all_checks: bool = msgspec.field(name="whole", default=False)
     data_path: DataPathProbe | None = None
+    store: StoreLocation | None = None
 
 
 class NetworkReport(Message, frozen=True, kw_only=True):
@@ -331,6 +334,7 @@ class NetworkReport(Message, frozen=True, kw_only=True):
     started_at: float = msgspec.field(name="began", default=0.0)
     finished_at: float = msgspec.field(name="ended", default=0.0)
     data_path: DataPathReport | None = None
+    store_error: str = ""
 
 
 class EndpointsApplied(Message, frozen=True, kw_only=True, tag="Told"):

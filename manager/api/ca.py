@@ -28,6 +28,7 @@ from common.identity.requests import (
     CertificateResponse,
     JoinRequest,
     RenewCertificateRequest,
+    StoreCheckResponse,
 )
 from common.identity.tls import LOCKED_ROLE, PeerIdentity
 from common.ids import random_object_id
@@ -77,6 +78,8 @@ class NodeCertificateApi(Endpoints):
         check_release_supported(body.hostname, body.features)
         if role == "manager":
             check_new_manager_features(self._context.store.view(), f"node {body.hostname}", body.features)
+            if body.wants_store_check and self._context.store_location.is_etcd:
+                return http.json_response(StoreCheckResponse(self._context.store_location))
         spec = NodeSpec(role=role, availability=body.availability)
         description = NodeDescription(hostname=body.hostname)
         node = Node(id=random_object_id(), spec=spec, description=description, was_manager=role == "manager")

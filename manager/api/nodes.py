@@ -18,6 +18,7 @@ from common.protocol.node_data import DataLossWarnings
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.auth.ca import removal
+from manager.dispatcher.store_access import require_store_access
 from manager.scheduling.allocator.nodes import node_network_errors
 from manager.state.backup_repositories import describe_unique_backups, find_targets_lost_with_node
 from manager.state.lookup import node_name, require_object
@@ -60,6 +61,8 @@ class NodesApi(Endpoints):
         spec = await http.read_json(request, NodeSpec)
         version = http.required_query_int(request, "version")
         _check_node_spec(spec)
+        if spec.role == "manager" and self._context.store_location.is_etcd:
+            await self._check_promotion_on_etcd(request)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             node = self._find_node(view, request)
@@ -73,6 +76,12 @@ class NodesApi(Endpoints):
             return [PutObject(replace(node, spec=spec, respecified_at=node.version.index))], None
 
         return await self._commit_and_respond(build, 200)
+
+    async def _check_promotion_on_etcd(self, request: web.Request) -> None:
+        await self._context.store.barrier()
+        node = self._find_node(self._context.view, request)
+        if node.spec.role == "worker":
+            await require_store_access(self._context.dispatcher, node, self._context.store_location)
 
     async def remove(self, request: web.Request) -> web.Response:
         force = http.query_bool(request, "force")

@@ -15,10 +15,11 @@ from aiohttp.test_utils import TestServer
 from common.errors import Unavailable
 from common.model import Config, ConfigSpec, Node, NodeSpec
 from common.model.node import ManagerStatus
+from common.protocol.store_api import MIGRATE_PATH, StoreLocation
 from common.settings import DaemonSettings
 from manager.api.server import create_local_app
-from manager.recovery.migration.endpoints import MIGRATE_PATH, StoreMigrationEndpoints, require_reachable_managers
-from manager.recovery.migration.store_location import StoreLocation, cluster_store_location
+from manager.recovery.migration.endpoints import StoreMigrationEndpoints, require_reachable_managers
+from manager.recovery.migration.store_location import cluster_store_location, with_store_location
 from manager.recovery.migration.switchover import serve_across_migrations
 from manager.store.base import PutObject
 from manager.store.etcd.client import EtcdClient
@@ -60,12 +61,14 @@ class Member:
         with suppress(asyncio.CancelledError):
             await self._running
 
-    async def _serve(self, settings: DaemonSettings) -> None:
+    async def _serve(self) -> None:
+        location = cluster_store_location(self.settings)
+        settings = with_store_location(self.settings, location)
         async with AsyncExitStack() as stack:
             store = await stack.enter_async_context(open_store(self.cluster.open_log(settings, self.id)))
             group = await stack.enter_async_context(asyncio.TaskGroup())
             group.create_task(store.wait_for_migration())
-            routes = StoreMigrationEndpoints(store, self.settings, self.id).routes()
+            routes = StoreMigrationEndpoints(store, self.settings, self.id, location).routes()
             self.server = await stack.enter_async_context(TestServer(create_local_app(routes, store)))
             self.store = store
             try:

@@ -23,7 +23,7 @@ async def test_state_persists_in_etcd_without_plaintext_secrets(tmp_path: Path) 
                 assert response.status == 201
             before = await _get_json(client, "/swarm")
         dump = server.members[0].read_data_files()
-        assert b"/shoal/test:log/entry/" in dump
+        assert b"/shoal/test/standalone/node0:log/entry/" in dump
         assert not any(text in dump for text in (b"top secret", b"dG9wIHNlY3JldA"))
         assert not (tmp_path / "root" / "raft").exists()
         async with manager(tmp_path, **store) as client:
@@ -44,7 +44,7 @@ async def test_sharing_an_etcd_prefix_does_not_join_the_cluster(tmp_path: Path) 
                 assert response.status == 201
             async with manager(second_dir, node="stranger", **store) as other_client:
                 assert await _poll_until(other_client, "/services", lambda services: True) == []
-                assert (await _get_json(other_client, STORE_PATH))["store"] == "raft"
+                assert (await _get_json(other_client, STORE_PATH))["store"] == store["store"]
             assert len(await _get_json(client, "/nodes")) == 1
 
 

@@ -36,6 +36,7 @@ from worker.agent.shutdown_reporter import ShutdownReporter
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.images.p2p.locator import BlobLocator
+from worker.membership.store_access import find_store_access_error
 from worker.peers.server import PeerServer
 from worker.storage.fencing.lease import VolumeLease
 from worker.volumes.pool.layout import VolumePoolLayout
@@ -252,6 +253,11 @@ class ManagerSession:
         self, request: wire.NetworkRequest, conn: ManagerConnection, processor: AssignmentProcessor
     ) -> None:
         """Respond to a doctor request, after all earlier assignments have been applied or attempted."""
+        if request.store is not None:
+            error = await find_store_access_error(self.settings, request.store)
+            await conn.send(wire.NetworkReport(id=request.id, store_error=error))
+            return
+
         digest = self._assignment_set.digest()
         await conn.send(
             await build_doctor_report(self._networks, request, digest, processor.wait_applied, self.checkup)

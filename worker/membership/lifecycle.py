@@ -19,12 +19,13 @@ from common.errors import Conflict, InvalidArgument, NotAcceptable, ShoalError, 
 from common.identity import NodeIdentity, NodeSecretKeys
 from common.identity.csr import generate_key_and_csr
 from common.identity.identity import new_encryption_key, standalone_identity
-from common.identity.requests import CertificateResponse, JoinRequest
+from common.identity.requests import CertificateResponse, JoinRequest, StoreCheckRequired
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.net.local_addresses import routed_host_subnets
 from common.net.subnet_warnings import describe_overlap
 from common.protocol import cluster_backup
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, DataLossWarnings
+from common.protocol.store_api import MIGRATE_PATH, STORE_LOCATION_PATH, StoreLocation
 from common.settings import DaemonSettings
 from common.text.addresses import join_host_port
 from worker.host import host
@@ -33,6 +34,7 @@ from worker.membership.address_check import list_host_addresses, with_advertise_
 from worker.membership.addresses import NodeAddresses
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
+from worker.membership.store_access import find_store_access_error
 
 JOIN_TIMEOUT = 20.0  # seconds; the join then continues in the background, as in Docker
 MANAGER_START_TIMEOUT = 30.0  # seconds
@@ -81,6 +83,7 @@ class SwarmLifecycle:
         )
         await self._require_port_free(addrs)
         await self._wait_for_standalone_cluster()
+        await self._claim_configured_store()
         key, csr = await asyncio.to_thread(generate_key_and_csr)
         body = {**options, "ListenAddr": addrs.listen, "AdvertiseAddr": addrs.advertise, "CSR": csr}
         response = msgspec.json.decode(await self._manager.call("POST", "/swarm/init", body), type=CertificateResponse)
@@ -102,6 +105,26 @@ class SwarmLifecycle:
                         return
                     except NotAcceptable:
                         await asyncio.sleep(POLL_INTERVAL)
+
+    async def _claim_configured_store(self) -> None:
+        """Move the state to the etcd prefix in the settings, unless a migration has chosen its store. Raises Conflict if it is in use."""
+        configured = StoreLocation(self._settings.store, self._settings.store_prefix)
+        if not configured.is_etcd:
+            return
+        current = await self._fetch_store_location()
+        if current.number or current == configured:
+            return
+
+        await self._manager.call("POST", MIGRATE_PATH, {"store": configured.store, "prefix": configured.prefix})
+        try:
+            async with asyncio.timeout(MANAGER_START_TIMEOUT):
+                while await self._fetch_store_location() == current:  # noqa: ASYNC110 (there is no event to wait for)
+                    await asyncio.sleep(POLL_INTERVAL)
+        except TimeoutError:
+            raise Unavailable(f"the state is still moving to {configured}: check etcd, and try again") from None
+
+    async def _fetch_store_location(self) -> StoreLocation:
+        return msgspec.json.decode(await self._manager.call("GET", STORE_LOCATION_PATH), type=StoreLocation)
 
     async def _force_new_cluster(self, options: Mapping[str, Any]) -> str:
         """Recover from a loss of quorum by continuing as the only manager, with this manager's state."""
@@ -210,6 +233,11 @@ class SwarmLifecycle:
         request = JoinRequest(
             token=token, csr=csr, hostname=host.hostname(), availability=availability, features=(*SUPPORTED_FEATURES,)
         )
+        try:
+            return await certificates.join_cluster(remotes, token, replace(request, wants_store_check=True), key, addrs)
+        except StoreCheckRequired as required:
+            if error := await find_store_access_error(self._settings, required.location):
+                raise Conflict(f"this node cannot join as a manager: {error}") from None
         return await certificates.join_cluster(remotes, token, request, key, addrs)
 
     async def _wait_for_join(self) -> None:
@@ -316,6 +344,10 @@ class SwarmLifecycle:
     async def _reset_standalone(self, *, force: bool) -> None:
         if not force:
             raise Unavailable("This node is not part of a swarm")
+        if self._manager.read_store_error():  # there is no manager that could erase the state
+            await self._membership.switch_identity(standalone_identity(), keep_state=False)
+            await self._wait_for_manager()
+            return
         await self._manager.call("POST", "/swarm/leave")
 
     async def _refuse_to_leave(self) -> None:

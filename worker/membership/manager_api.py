@@ -148,13 +148,16 @@ class LocalManagerClient:
                     raise _unavailable_error(error) from None
             await asyncio.sleep(_RETRY_DELAY)
 
-    def _raise_store_error(self) -> None:
-        """Raise Unavailable if the manager failed to open its store on its last attempt."""
+    def read_store_error(self) -> str:
+        """Return why the manager failed to open its store on its last attempt, or ""."""
         try:
-            reason = self._store_error_file.read_text()
+            return self._store_error_file.read_text()
         except OSError:
-            return
-        raise Unavailable(f"this node's manager is not responding: store unavailable: {reason}") from None
+            return ""
+
+    def _raise_store_error(self) -> None:
+        if reason := self.read_store_error():
+            raise Unavailable(f"this node's manager is not responding: store unavailable: {reason}") from None
 
     async def stream_lines(self, path: str) -> AsyncIterator[bytes]:
         async with self.request("GET", path) as response:

@@ -23,6 +23,7 @@ from common.aio.timeouts import sleep_aligned, wait_wall_clock
 from common.errors import Forbidden, ShoalError, Unavailable
 from common.identity import NodeIdentity, NodeIdentityFile, requests
 from common.identity.manager_start import ManagerStartParams
+from common.identity.store_certificates import remove_store_certificates
 from common.identity.tls import NodeTlsContexts
 from common.identity.trust import tls_info
 from common.log import set_log_node
@@ -41,9 +42,7 @@ RENEWAL_BACKOFF = (0.2, 60.0)  # initial and maximum seconds between renewal att
 MIN_RENEWAL_INTERVAL = 10.0  # seconds, if the CA issues certificates that are already due for renewal
 ADDRESS_POLL_INTERVAL = 2.0  # seconds
 MANAGER_STATE_DIRS = ("raft", "raft.superseded", "usage")  # under the root; they belong to one cluster's manager
-STORE_LOCATION_FILE = (
-    "swarm/store"  # records where the cluster state was migrated (manager/recovery/migration/store_location.py)
-)
+STORE_LOCATION_FILE = "swarm/store"  # see manager/recovery/migration/store_location.py
 
 
 class NodeMembership:
@@ -244,6 +243,9 @@ class NodeMembership:
         """Save `identity` and delete the previous manager state. A flag in the file lets `start` finish the deletion after a crash."""
         await asyncio.to_thread(self._file.save, replace(identity, has_stale_manager_state=True))
         await asyncio.to_thread(self._wipe_manager_state)
+        is_new_manager = identity.cluster_id and identity.role == "manager"
+        if not is_new_manager:
+            await asyncio.to_thread(remove_store_certificates, self._settings.root)
         await asyncio.to_thread(self._file.save, identity)
 
     def _set_identity(self, identity: NodeIdentity) -> None:
@@ -264,6 +266,7 @@ class NodeMembership:
         for name in MANAGER_STATE_DIRS:
             shutil.rmtree(self._settings.root / name, ignore_errors=True)
         (self._settings.root / STORE_LOCATION_FILE).unlink(missing_ok=True)
+        self._settings.store_error_file.unlink(missing_ok=True)
 
     async def wait_until_demoted(self) -> None:
         """Wait until the other managers have demoted this node. Raises Unavailable if none is reachable."""

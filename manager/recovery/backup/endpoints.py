@@ -26,7 +26,6 @@ from manager.recovery.backup.restoring import (
     capture_backup,
     load_backup_state,
 )
-from manager.recovery.migration.store_location import cluster_store_location
 from manager.state.vault import Vault
 from manager.store.store import StateStore
 from manager.store.view import LiveStoreView
@@ -89,11 +88,6 @@ class ClusterBackupEndpoints:
     def _check_can_restore(self) -> None:
         if self._store.view().count(Service):
             raise Conflict("cannot restore a backup while this cluster has services: use a node without services")
-        if cluster_store_location(self._settings).store != "raft":
-            raise Conflict(
-                "cannot restore a backup into an external store: start the daemon without --store, restore the "
-                "backup, then run `shoal cluster migrate`"
-            )
 
     def _stage_log(self, restored: RestoredClusterState, request: cluster_backup.PrepareRestoreRequest) -> None:
         from manager.store.raft.seeding import remove_staged_raft_logs, seed_raft_log, staged_raft_log_path

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 import msgspec
 from aiohttp import web
 
 from common.api import http
-from common.errors import Conflict, InvalidArgument, Unavailable
-from common.model import Node
+from common.errors import Conflict, InvalidArgument, ShoalError, Unavailable
+from common.model import Cluster, Node
 from common.net.store_address import check_store_address
+from common.protocol.store_api import MIGRATE_PATH, RAFT_LOCATION, STORE_LOCATION_PATH, StoreLocation
 from common.settings import DaemonSettings
-from manager.recovery.migration.store_location import StoreLocation, cluster_store_location
-from manager.recovery.migration.switchover import STORE_LOCATION_PATH
+from manager.recovery.migration.store_location import migration_destination
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
 from manager.store.move import StoreLogRetired, StoreMigration
 from manager.store.store import StateStore
 
-MIGRATE_PATH = "/shoal/v1/cluster/migrate"
+RequireStoreAccess = Callable[[Node, StoreLocation], Awaitable[None]]
 
 
 class MigrateStoreRequest(msgspec.Struct, frozen=True):
@@ -28,13 +31,21 @@ class MigrateStoreRequest(msgspec.Struct, frozen=True):
 
 
 class StoreMigrationEndpoints:
-    """Handles store migration requests. `settings` are the node's configured settings, without the override from an earlier migration."""
+    """Handles store migration requests. `location` is that of `store`, and `require_access` raises if a node cannot use an etcd."""
 
-    def __init__(self, store: StateStore, settings: DaemonSettings, node_id: str) -> None:
+    def __init__(
+        self,
+        store: StateStore,
+        settings: DaemonSettings,
+        node_id: str,
+        location: StoreLocation = RAFT_LOCATION,
+        require_access: RequireStoreAccess | None = None,
+    ) -> None:
         self._store = store
         self._settings = settings
         self._node_id = node_id
-        self._location = cluster_store_location(settings)
+        self._location = location
+        self._require_access = require_access
 
     def routes(self) -> list[web.RouteDef]:
         return [*self.peer_routes(), web.post(MIGRATE_PATH, self.migrate)]
@@ -44,6 +55,8 @@ class StoreMigrationEndpoints:
         return [web.get(STORE_LOCATION_PATH, self.get_location)]
 
     async def get_location(self, _: web.Request) -> web.Response:
+        if not self._store.view().count(Cluster):
+            raise Unavailable("this manager has not loaded the cluster state yet: try again or use another manager")
         return http.json_response(self._location)
 
     async def migrate(self, request: web.Request) -> web.Response:
@@ -73,11 +86,26 @@ class StoreMigrationEndpoints:
         async with create_etcd_client(self._settings, move.store) as client:
             await reserve_etcd_prefix(client, move.prefix, move.token)
             try:
+                await self._check_other_managers(migration_destination(move))
+            except (ShoalError, asyncio.CancelledError):
+                await release_etcd_prefix(client, move.prefix, move.token)
+                raise
+
+            try:
                 await self._store.commit_migration(move)
             # another migration won; other errors keep the prefix, as the entry may still commit
             except StoreLogRetired:
                 await release_etcd_prefix(client, move.prefix, move.token)
                 raise
+
+    async def _check_other_managers(self, destination: StoreLocation) -> None:
+        if self._require_access is None:
+            return
+        for node in [*self._store.view().all(Node)]:
+            if node.spec.role == "manager" and node.id != self._node_id:
+                # A manager that has just started may have no session yet. It retries until it can use the new store.
+                with suppress(Unavailable):
+                    await self._require_access(node, destination)
 
 
 def require_reachable_managers(view: StoreView, node_id: str) -> dict[str, str]:

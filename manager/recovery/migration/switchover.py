@@ -13,18 +13,18 @@ import structlog
 
 from common.errors import ShoalError, Unavailable, leaf_exceptions
 from common.identity import requests
+from common.protocol.store_api import STORE_LOCATION_PATH, StoreLocation
 from common.settings import DaemonSettings
 from manager.recovery.migration.store_location import (
-    StoreLocation,
     cluster_store_location,
+    load_store_record,
     migration_destination,
     save_store_location,
-    with_cluster_store_location,
 )
 from manager.store.move import StoreMoved
 
 log = structlog.get_logger()
-STORE_LOCATION_PATH = "/shoal/v1/cluster/store"
+QUERY_TIMEOUT = 3.0  # seconds for another manager to report its store
 RETRY_DELAY = 1.0  # seconds between attempts to seed the new log
 POLL_INTERVAL = 3.0  # seconds between rounds of polling the other managers
 
@@ -40,13 +40,13 @@ class StoreRedirect(Exception):
 async def serve_across_migrations(
     settings: DaemonSettings,
     node_id: str,
-    serve: Callable[[DaemonSettings], Awaitable[None]],
+    serve: Callable[[], Awaitable[None]],
     log_keys: Sequence[bytes] = (),
 ) -> None:
-    """Run `serve` with the current store's settings, and restart it after each migration. Other errors propagate."""
+    """Run `serve`, and restart it after each migration. Other errors propagate."""
     while True:
         try:
-            await serve(with_cluster_store_location(settings))
+            await serve()
             return
         except (StoreMoved, StoreRedirect, BaseExceptionGroup) as error:
             reason = _find_migration_signal(error)
@@ -57,29 +57,39 @@ async def serve_across_migrations(
 
 
 async def poll_store_location(
-    settings: DaemonSettings,
+    root: Path,
+    current: StoreLocation,
     managers: Callable[[], Iterable[str]],
     context: ssl.SSLContext,
     is_orphaned: Callable[[], bool],
 ) -> None:
     """Poll the other managers (host:port) for the store's location while `is_orphaned()`. Raises StoreRedirect if it has changed.
-    A manager is orphaned if it missed a migration, which leaves its Raft log without a leader, or if its settings name the wrong
-    store.
+    A manager is orphaned if it missed a migration, which leaves its Raft log without a leader, or if it is new and has not
+    found the store yet.
     """
-    current = cluster_store_location(settings)
     while True:
         await asyncio.sleep(POLL_INTERVAL)
         for address in managers() if is_orphaned() else ():
             location = await _fetch_location(address, context)
-            if location is not None and location.number >= current.number and location != current:
+            if location is None:
+                continue
+            is_first_store = location.is_etcd and not current.is_etcd and load_store_record(root) is None
+            if location.number > current.number or is_first_store:
                 raise StoreRedirect(location)
+
+
+async def query_store_location(managers: Iterable[str], context: ssl.SSLContext) -> StoreLocation | None:
+    """Return the newest location that any of these managers reports."""
+    locations = await asyncio.gather(*(_fetch_location(address, context) for address in managers))
+    return max(filter(None, locations), key=lambda location: location.number, default=None)
 
 
 async def _fetch_location(address: str, context: ssl.SSLContext) -> StoreLocation | None:
     try:
-        response = await requests.call_manager_once("GET", address, STORE_LOCATION_PATH, context)
+        async with asyncio.timeout(QUERY_TIMEOUT):
+            response = await requests.call_manager_once("GET", address, STORE_LOCATION_PATH, context)
         return msgspec.json.decode(response, type=StoreLocation)
-    except (ShoalError, msgspec.DecodeError) as error:
+    except (ShoalError, TimeoutError, msgspec.DecodeError) as error:
         log.info("failed to get store location from manager", asked=address, error=str(error))
         return None
 

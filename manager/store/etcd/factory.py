@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 
 from common.errors import InvalidArgument
+from common.identity.store_certificates import with_store_certificates
 from common.net import tls_trust
 from common.net.store_address import check_store_address, etcd_urls
 from common.settings import DaemonSettings
@@ -15,13 +16,15 @@ from manager.store.etcd.log import EtcdLog
 def create_etcd_log(settings: DaemonSettings, node_id: str, address: str = "") -> EtcdLog:
     """Create this node's log. Raises InvalidArgument for an invalid store address, prefix or certificate."""
     check_store_address(settings.store, settings.store_prefix)
+    settings = with_store_certificates(settings)
     urls = etcd_urls(settings.store, tls=bool(settings.store_ca))
     return EtcdLog(urls, settings.store_prefix, node_id, address=address, context=_tls_context(settings))
 
 
-def create_etcd_client(settings: DaemonSettings, store: str) -> EtcdClient:
+def create_etcd_client(settings: DaemonSettings, store: str, timeout: float = 10.0) -> EtcdClient:
     """Create a client for the etcd:// address `store`, using the configured certificates. Raises InvalidArgument."""
-    return EtcdClient(etcd_urls(store, tls=bool(settings.store_ca)), _tls_context(settings))
+    settings = with_store_certificates(settings)
+    return EtcdClient(etcd_urls(store, tls=bool(settings.store_ca)), _tls_context(settings), timeout)
 
 
 def _tls_context(settings: DaemonSettings) -> ssl.SSLContext:

@@ -44,6 +44,7 @@ import common.protocol.project_files_api
 import common.protocol.references
 import common.protocol.registry_api
 import common.protocol.slot_pins
+import common.protocol.store_api
 import common.protocol.users_api
 import common.protocol.wire
 import common.settings
@@ -379,8 +380,10 @@ FILES: dict[str, Any] = {
     "data directory stamp": shoal.data_format.DataFormatStamp,
     "sealed node keys": common.identity.identity.NodeSecretKeys,
     "stand-in certificate file": worker.membership.stand_in.StandInCertificate,
-    "store location file": manager.recovery.migration.store_location.StoreLocation,
     "proxy request counters file": worker.proxy.history.counters.CounterState,
+    "store location file": manager.recovery.migration.store_location.StoreRecord,
+    "store certificates": common.protocol.store_api.StoreCertificates,
+    "store check before a join": common.identity.requests.StoreCheckResponse,
     "usage history file": manager.dispatcher.usage.points.UsagePoint,
     "archived log description": worker.engine.container.log_archive.ArchivedTask,
     "container record file": worker.engine.container.record.ContainerRecord,

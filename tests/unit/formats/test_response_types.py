@@ -14,13 +14,13 @@ from common.model.user import User
 from common.protocol import checkup, compose_import_api, node_data, registry_api, slot_pins, users_api
 from common.protocol.doctor import NetworkDiagnosis
 from common.protocol.project_files_api import CheckFilesResponse
+from common.protocol.store_api import StoreLocation
 from common.responses import backups, doctor, imports, nodes, notifications, registry, services, stacks, users
 from common.responses.cluster import StoreLocationJson
 from common.responses.plans import Plan
 from common.responses.project_files import FileCheckJson
 from common.responses.status import RestartsJson
 from manager.api.users import IssuedCredential
-from manager.recovery.migration.store_location import StoreLocation
 from manager.stacks.plan import DeployPlan
 from manager.state.recent_restarts import RecentRestarts
 from worker.api.backup_targets import BackupTargetCreatedResponse, BackupTargetSummary

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from common.aio.daemon_thread import run_in_daemon_thread
+from common.identity.store_certificates import with_store_certificates
 from common.protocol.checkup import DoctorFinding, finding_for_failed_check, run_doctor_check, topic_of_check
 from common.settings import DaemonSettings
 from worker.api.diagnostics.checks import CHECKS, Check, NodeCheckContext
@@ -30,15 +31,16 @@ class NodeDoctor:
     extra_findings: Callable[[], Iterable[DoctorFinding]] = tuple
 
     def __post_init__(self) -> None:
+        store = with_store_certificates(self.settings)
         files = {
             "tls-cert": self.settings.tls_cert,
             "registry-cert": self.settings.registry_cert,
-            "store-cert": self.settings.store_cert,
+            "store-cert": store.store_cert,
         }
         self._server_certificates = {
             flag: cert for flag, path in files.items() if (cert := load_server_certificate(path))
         }
-        ca_files = {"tls-ca": self.settings.tls_ca, "store-ca": self.settings.store_ca}
+        ca_files = {"tls-ca": self.settings.tls_ca, "store-ca": store.store_ca}
         self._server_certificates |= {flag: ca for flag, path in ca_files.items() if (ca := load_ca_certificate(path))}
         self._running_checks: dict[tuple[Check, bool], Future[list[DoctorFinding]]] = {}
 
