@@ -23,6 +23,7 @@ from cli.provision.nodes import fetch_node, list_nodes, update_node
 from cli.provision.plan import CLUSTER_NAME_LABEL, HostPlan, Step
 from cli.provision.progress import HostProgress, Report, commit_change, wait_until
 from cli.provision.replacement import replace_node
+from cli.provision.store import install_certificates, move_state_to_etcd
 from cli.provision.survey import Survey
 from cli.provision.traffic import JoinedHost, verify_traffic
 from common.protocol import checkup
@@ -44,6 +45,7 @@ class ClusterFormation:
         self._address_change = survey.address_change
         self._volume_pool = survey.volume_pool
         self._is_development = survey.is_development
+        self._etcd = survey.etcd
         self._bundle = bundle
         self._manager = manager
         self._progress = progress
@@ -121,6 +123,8 @@ class ClusterFormation:
         report("Shoal is running")
 
     def _init(self, cluster_name: str, plan: HostPlan, report: Report) -> None:
+        if self._etcd:
+            move_state_to_etcd(self._manager, self._etcd, report)
         needs_ipv6 = any(depends_on_ipv6(each.facts) for each in self._plans.values())
         init_cluster(
             self._manager, cluster_name, plan.address, report, is_encrypted=self._is_encrypted, needs_ipv6=needs_ipv6
@@ -158,6 +162,8 @@ class ClusterFormation:
         node_id, daemon = self._node_ids[plan.facts.name], self._hosts[plan.facts.name].daemon
         if Step.PROMOTE in plan.steps:
             report("promoting to manager")
+            if self._etcd:
+                install_certificates(daemon, self._etcd)
             commit_change(lambda: update_node(self._manager, node_id, Role="manager"), report)
         wait_until(
             lambda: fetch_node(self._manager, node_id).is_reachable_manager and list_nodes(daemon),

@@ -21,6 +21,7 @@ from cli.provision.plan import HostPlan
 from cli.provision.progress import map_concurrently
 from cli.provision.remote import RemoteHost, log_in
 from cli.provision.replacement import check_replacements, find_former_nodes
+from cli.provision.store import EtcdAccess, check_etcd_access, check_requested_store, fetch_etcd_access
 from cli.provision.versions import check_cluster_release, check_downgrade
 from cli.provision.volume_pool import check_volume_pools
 from common.volume_pool import AUTO
@@ -39,6 +40,7 @@ class JoinRequest:
     manages_firewalls: bool = True
     volume_pool: str = AUTO
     is_development: bool = False
+    etcd: EtcdAccess | None = None  # for a new cluster
     manager_count: int | None = None
     encryption: bool | None = None  # by default, a new cluster is encrypted and an existing one is unchanged
     address_selectors: Mapping[str, str] = field(default_factory=dict)  # by host name; see addresses.list_candidates
@@ -55,6 +57,7 @@ class Survey:
     address_change: AddressChange | None = None
     volume_pool: str = AUTO
     is_development: bool = False
+    etcd: EtcdAccess | None = None
 
 
 class HostInspection(NamedTuple):
@@ -126,6 +129,8 @@ def survey_hosts(
         plans.append(HostPlan(facts, is_manager, chosen[facts.name], tuple(steps), former.get(facts.name)))
     findings += _check_downgrades(request, plans)
     findings += check_volume_pools(hosts, plans, request.volume_pool)
+    etcd, store_findings = _survey_store(request, hosts, plans, cluster)
+    findings += store_findings
     raise_errors(findings, outcome)
     warnings = [*findings, *network_findings, *plan.check_cluster(plans, cluster, request.release)]
     return Survey(
@@ -138,7 +143,25 @@ def survey_hosts(
         address_change,
         request.volume_pool,
         request.is_development,
+        etcd,
     )
+
+
+def _survey_store(
+    request: JoinRequest, hosts: Mapping[str, RemoteHost], plans: Sequence[HostPlan], cluster: ClusterFacts
+) -> tuple[EtcdAccess | None, list[Finding]]:
+    """Return what new managers need if the cluster uses etcd, and what keeps them from using it."""
+    etcd = request.etcd
+    findings: list[Finding] = []
+    if cluster.nodes:
+        manager = request.manager or hosts[plans[0].facts.name].daemon
+        if etcd:
+            findings += check_requested_store(manager, etcd)
+        elif any(plan.Step.PROMOTE in host.steps for host in plans):
+            etcd = fetch_etcd_access(manager)
+    if etcd:
+        findings += check_etcd_access(hosts, plans, etcd)
+    return etcd, findings
 
 
 def _check_systems(all_facts: Sequence[HostFacts]) -> Iterator[Finding]:

@@ -35,11 +35,13 @@ from cli.provision.progress import RESUME_HINT, HostProgress
 from cli.provision.prompt import confirm_plan, print_warnings, show_plan
 from cli.provision.repair import repair_nodes
 from cli.provision.repair_plan import RepairRequest
+from cli.provision.store import DEFAULT_PREFIX, parse_store_flags
 from cli.provision.survey import HostInspection, JoinRequest, Survey, inspect_hosts, survey_hosts
 from cli.provision.volume_pool import describe_volume_pools, find_missing_pools
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from common.development import DEVELOPMENT_NOTE, describe_cluster_refusal
+from common.errors import InvalidArgument
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, parse_volume_pool
 
 HOSTS_USAGE = "[USER@]HOST[:PORT]..."
@@ -89,11 +91,25 @@ _join_options = option_group(
 @click.option("--name", default="cluster", help="Name of the context to save (default cluster)")
 @click.option("--dev", is_flag=True, help="Make the only host a development node, such as a Lima virtual machine")
 @encryption_option("default on")
+@click.option(
+    "--store", default="raft", metavar="STORE", help="Cluster store: raft (default) or etcd://HOST:PORT[,HOST:PORT...]"
+)
+@click.option(
+    "--store-prefix", default="", metavar="PREFIX", help=f"Unused key prefix in etcd (default {DEFAULT_PREFIX})"
+)
+@click.option("--store-ca", default="", metavar="FILE", help="CA certificate of the etcd servers; enables TLS")
+@click.option("--store-cert", default="", metavar="FILE", help="Client certificate for etcd")
+@click.option("--store-key", default="", metavar="FILE", help="Private key of the etcd client certificate")
 @_join_options
 def create(
     name: str,
     dev: bool,
     encryption: str | None,
+    store: str,
+    store_prefix: str,
+    store_ca: str,
+    store_cert: str,
+    store_key: str,
     selectors: Sequence[str],
     managers: int | None,
     no_firewall: bool,
@@ -110,10 +126,16 @@ def create(
     """
     if dev and len(hosts) > 1:
         raise click.UsageError("--dev takes one host, because a development node cannot be part of a larger cluster")
+    try:
+        etcd = parse_store_flags(store, store_prefix, store_ca, store_cert, store_key)
+    except InvalidArgument as error:
+        raise click.UsageError(error.message) from None
+
     bundle = build_bundle(wheels)
     request = replace(
         _build_request(hosts, selectors, managers, bundle, allow_downgrade, volume_pool),
         cluster_name=name,
+        etcd=etcd,
         manages_firewalls=not no_firewall,
     )
     if encryption:
@@ -282,6 +304,8 @@ def _show_plan(survey: Survey) -> None:
             changes = f"add firewall rules, {changes}" if plan.steps else "add firewall rules"
         rows.append((facts.name, facts.hostname, system, plan.address, role, changes))
     show_plan(rows, survey.warnings)
+    if survey.etcd:
+        print(escape_control_chars(f"Cluster state: {survey.etcd.location}"), end="\n\n", flush=True)
     if survey.is_development:
         print(f"{DEVELOPMENT_NOTE}\n", flush=True)
     if survey.firewalls:

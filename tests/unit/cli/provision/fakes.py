@@ -18,6 +18,7 @@ from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import DaemonFacts, HostFacts, parse_facts
 from cli.provision.findings import Finding
 from cli.session import CliSession
+from common.protocol.store_api import MIGRATE_PATH, STORE_CERTIFICATES_PATH, STORE_LOCATION_PATH
 from common.version import NODE_VERSION
 
 JOIN_TOKEN = "SWMTKN-1-secret"
@@ -62,6 +63,7 @@ class FakeWorld:
         self.change_limit = float("inf")  # the connection is lost during this change, which still takes effect
         self.node_change_errors: list[ApiError] = []  # each fails one request, which still takes effect
         self.overlay_findings: list[dict[str, str]] = []
+        self.store = {"store": "raft"}
         self.node_data: list[str] = []
         self.volume_states: list[dict[str, str]] = []  # one for each request
         self.lock = threading.RLock()
@@ -134,6 +136,7 @@ class FakeHost:
     def __init__(self, world: FakeWorld, facts: HostFacts) -> None:
         self._world, self.facts, self.name, self.daemon = world, facts, facts.name, self
         self.destination = SshDestination(facts.hostname, self.user)
+        self.certificates: dict[str, str] = {}
 
     def _change(self, description: str, **changes: Any) -> None:
         self._world.change(f"{self.facts.hostname} {description}", lambda: self._update(**changes))
@@ -177,6 +180,10 @@ class FakeHost:
         if path == "/info":
             swarm = {"NodeID": daemon.node_id, "NodeAddr": daemon.address}
             return {"Swarm": swarm, "Development": daemon.is_development, "SystemTime": datetime.now(UTC).isoformat()}
+        if path == STORE_LOCATION_PATH:
+            return world.store
+        if path == STORE_CERTIFICATES_PATH:
+            return self.certificates
         if not daemon.address:
             return [self._new_node("manager")]
         if world.nodes[daemon.node_id]["Spec"]["Role"] != "manager":
@@ -197,6 +204,10 @@ class FakeHost:
             node = world.nodes[path.split("/")[2]]
             status = self._manager_status() if body["Role"] == "manager" else None
             world.change_node(f"update {node['ID']}", lambda: node.update(Spec=body, ManagerStatus=status))
+        elif path == MIGRATE_PATH:
+            world.change("migrate", lambda: world.store.update(body))
+        elif path == STORE_CERTIFICATES_PATH:
+            world.change(f"{self.facts.hostname} certificates", lambda: self.certificates.update(body))
         else:
             world.change(f"{self.facts.hostname} {path}", lambda: self._enter_cluster(body))
         return None

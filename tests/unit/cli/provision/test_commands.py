@@ -388,3 +388,37 @@ def test_create_dev_refuses_before_any_change(
     assert code != 0
     assert error in output
     assert world.changes == []
+
+
+@pytest.mark.parametrize(
+    ("flags", "probe", "message"),
+    [
+        (["--store=etcd://db:1"], ("refused", False), "cannot use etcd (refused)"),
+        (["--store=etcd://db:1"], ("", True), "prefix /shoal is already in use"),
+        (["--store=etcd://db"], None, "expected HOST:PORT"),
+        (["--store=etcd://db:1", "--store-ca=/dev/null"], None, "not a PEM file"),
+        (["--store-prefix=/a"], None, "require --store"),
+    ],
+)
+def test_unusable_etcd_changes_nothing(
+    world: FakeWorld, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, flags: list[str], probe: object, message: str
+) -> None:
+    monkeypatch.setattr("cli.provision.store._probe_from", lambda *_: probe)
+    code, output = cluster(*CREATE, *flags)
+    assert (bool(code), message in output, world.changes) == (True, True, []), output
+
+
+def test_interrupted_create_on_etcd_resumes_and_only_managers_get_certificates(
+    world: FakeWorld, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr("cli.provision.store._probe_from", lambda *_: ("", "migrate" in world.changes))
+    (tmp_path / "ca").write_text("-----BEGIN CERTIFICATE-----")
+    create = "create", NODE1, "--store=etcd://db:1", f"--store-ca={tmp_path / 'ca'}"
+    world.change_limit = 7
+    assert (cluster(*create)[0], world.changes[-1]) == (1, "migrate"), world.changes
+
+    world.change_limit = float("inf")
+    assert cluster(*create)[0] == 0
+    assert cluster("add", NODE2, NODE3, NODE4)[0] == 0
+    assert world.changes.count("migrate") == 1
+    assert [name for name, host in world.hosts.items() if host.certificates] == [NODE1, NODE2, NODE3]
