@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -178,6 +179,20 @@ def query_pattern(request: web.Request, name: str) -> str:
     if pattern := request.query.get(name, ""):
         compile_log_pattern(pattern)
     return pattern
+
+
+def abort_request(request: web.Request, error: ShoalError) -> None:
+    """Abort the connection of a request whose handler is still running. If it has not responded yet, send `error` first."""
+    transport = request.transport
+    if transport is None:
+        return
+    is_hijacked = transport.get_protocol() is not request.protocol
+    if not (transport.is_closing() or request.writer.output_size or is_hijacked):
+        body = msgspec.json.encode({"message": error.message})
+        status = f"HTTP/1.1 {error.status} {HTTPStatus(error.status).phrase}"
+        headers = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\nConnection: close"
+        transport.write(f"{status}\r\n{headers}\r\n\r\n".encode() + body)
+    transport.abort()
 
 
 async def stream_response(

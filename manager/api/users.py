@@ -5,6 +5,7 @@ A token or certificate is returned only once, when it is issued. The store keeps
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import AsyncGenerator, Sequence
 from datetime import UTC, datetime, timedelta
@@ -36,6 +37,8 @@ from manager.validation.hostname_grants import check_revoked_hostnames_unused
 
 PATH = "/shoal/v1/cluster/users"
 DEFAULT_CREDENTIAL_LIFETIME = 365 * 24 * 3600  # seconds
+READ_BARRIER_TIMEOUT = 4.0  # seconds
+DIAGNOSIS_TIMEOUT = 1.0  # seconds
 MAX_CREDENTIAL_LIFETIME = 10 * DEFAULT_CREDENTIAL_LIFETIME
 MAX_STACKS_PER_USER = 100
 _USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
@@ -185,7 +188,12 @@ class UsersApi(Endpoints):
         return await http.stream_response(request, lines, "application/x-ndjson")
 
     async def read_barrier(self, _: web.Request) -> web.Response:
-        await self._context.store.barrier()
+        """Fail with the cause before the node's cache of users expires. A full store passes, because it still serves reads."""
+        try:
+            async with asyncio.timeout(READ_BARRIER_TIMEOUT):
+                await self._context.store.barrier()
+        except TimeoutError:
+            await self._context.store.check_available(DIAGNOSIS_TIMEOUT)
         return http.empty_response()
 
     async def issue_server_certificate(self, request: web.Request) -> web.Response:

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import web
@@ -12,6 +13,7 @@ from yarl import URL
 
 from common.api import http
 from common.auth import caller, tickets
+from common.errors import Unavailable
 from common.protocol import users_api
 from common.web import dashboard
 from common.web.dashboard import TICKET_PATH
@@ -19,6 +21,7 @@ from manager.api.users import PATH
 from manager.state import user_credentials
 from tests.harness.users import UserApi, serve_user_api
 from worker.api.dashboard import get_dashboard_session
+from worker.membership import authenticator
 
 CROSS_SITE_HEADERS = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
 
@@ -183,3 +186,31 @@ async def test_missing_dashboard_build_returns_503_with_instructions(
     ):
         status, message = await status_and_message(browser.get("/dashboard/"))
         assert (status, "make dashboard" in message) == (503, True)
+
+
+async def test_store_outage_is_named_to_pending_and_new_requests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(authenticator, "FRESHNESS_POLL_INTERVAL", 0.05)
+    monkeypatch.setattr(authenticator, "STORE_RECOVERY_TIMEOUT", 0)
+    monkeypatch.setattr(authenticator, "CACHE_STALE_TIMEOUT", 3)
+    cause = "etcd at db:2379 is unavailable"
+    finished = asyncio.Event()
+
+    async def lose_store(_: web.Request) -> web.Response:
+        monkeypatch.setattr(api.manager.store, "barrier", AsyncMock(side_effect=Unavailable(cause)))
+        await finished.wait()
+        return http.empty_response()
+
+    async with serve_user_api(tmp_path, lambda _: [web.get("/info", lose_store)]) as api:
+        token = await api.create_token_user("ann", "view")
+        await api.users._wait_for_token(token)
+        async with api.session(Authorization=f"Bearer {token}") as user:
+            for _ in range(2):
+                status, message = await status_and_message(user.get("/info"))
+                assert (status, message) == (503, f"cannot authenticate users: store unavailable: {cause}")
+                finished.set()
+
+        async with api.session(Authorization="Bearer unknown") as stranger:
+            status, message = await status_and_message(stranger.get("/info"))
+            assert (status, "etcd" in message, "db:2379" in message) == (503, True, False)

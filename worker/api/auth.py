@@ -68,7 +68,7 @@ class ApiAuthenticator:
         identity = Caller(user.name, user.role, user.stacks, client_address(request))
         caller.set_caller(identity)
         authorize_route(request, identity)
-        with self._users.track_connection(credential, request.transport):
+        with self._users.track_connection(credential, request):
             return await redact_response(await handler(request), identity)
 
     async def _authenticate_user(self, request: web.Request, connection: ssl.SSLObject) -> AuthenticatedUser | None:

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import NamedTuple
 
 import aiohttp
 import msgspec
+from aiohttp import web
 
 from common.aio.timeouts import sleep_aligned
+from common.api.http import abort_request
 from common.auth import tickets
 from common.clock import is_due
 from common.errors import ShoalError, Unauthorized, Unavailable
@@ -27,6 +29,7 @@ RECONNECT_DELAY = 0.1  # seconds
 FRESHNESS_POLL_INTERVAL = 2.0  # seconds between checks that the manager is in contact with the others
 CACHE_STALE_TIMEOUT = 10.0  # seconds without that confirmation before the cache expires
 CACHE_WAIT_TIMEOUT = 5.0  # seconds that a request waits for a starting manager
+STORE_RECOVERY_TIMEOUT = 1.0  # seconds that it waits instead if the store is known to be unavailable
 
 _decode = msgspec.json.Decoder(users_api.UsersUpdate).decode
 
@@ -51,7 +54,8 @@ class UserAuthenticator:
         self._cache_current = asyncio.Event()
         self._cache_updated = asyncio.Event()  # set and replaced on each update
         self._last_confirmed_time = 0.0  # event loop time at which the cache was last known to be current
-        self._connections: dict[int, tuple[AuthenticatedUser, asyncio.WriteTransport]] = {}
+        self._connections: dict[int, tuple[AuthenticatedUser, web.Request]] = {}
+        self._sync_error = ""  # why the manager could not confirm that the cache is current
 
     async def authenticate_token(self, token: str) -> AuthenticatedUser:
         """Raises Unauthorized or Unavailable."""
@@ -84,18 +88,34 @@ class UserAuthenticator:
                 f"cluster users can only be authenticated on a manager. {reason}", code=self._membership.no_manager_code
             )
         try:
-            async with asyncio.timeout(CACHE_WAIT_TIMEOUT):
+            async with asyncio.timeout(self._cache_wait_timeout()):
                 await self._cache_current.wait()
         except TimeoutError:
-            raise Unavailable(
-                "cannot authenticate users: this node's manager is unavailable or has lost contact with the other "
-                "managers (no quorum) or with etcd. Try again, connect to another manager, or run `shoal status` on this node"
-            ) from None
+            raise self._stale_cache_error(digest) from None
         user, credential = self._credentials.get(digest) or (None, None)
         if user is None or credential is None or credential.expires_at <= time.time():
             raise Unauthorized(f"the {kind} is invalid or has expired: an admin can renew it with `shoal user renew`")
         self._record_use(user, credential)
         return AuthenticatedUser(user, digest)
+
+    def _cache_wait_timeout(self) -> float:
+        is_store_down = not self._cache_current.is_set() and self._find_store_error()
+        return STORE_RECOVERY_TIMEOUT if is_store_down else CACHE_WAIT_TIMEOUT
+
+    def _find_store_error(self) -> str:
+        return self._manager.read_store_error() or self._sync_error
+
+    def _stale_cache_error(self, digest: bytes) -> Unavailable:
+        """Name the cause. A caller whose credential is not even in the stale cache is not shown etcd's addresses."""
+        cause = self._find_store_error()
+        if not cause:
+            return Unavailable(
+                "cannot authenticate users: this node's manager is unavailable. Try again, connect to another manager, "
+                "or run `shoal status` on this node"
+            )
+        if "etcd" in cause and digest not in self._credentials:
+            cause = "this manager cannot use etcd: run `shoal status` on it for details"
+        return Unavailable(f"cannot authenticate users: store unavailable: {cause}")
 
     async def issue_dashboard_token(self, token: str) -> str:
         """Exchange a token for a dashboard token, which expires a few hours after its last use. Raises Unauthorized or Unavailable."""
@@ -162,12 +182,9 @@ class UserAuthenticator:
             await self._manager.call("POST", users_api.CREDENTIAL_USE_PATH, report, wait=False)
 
     @contextmanager
-    def track_connection(self, auth: AuthenticatedUser, transport: asyncio.WriteTransport | None) -> Iterator[None]:
+    def track_connection(self, auth: AuthenticatedUser, request: web.Request) -> Iterator[None]:
         """Track an open connection, so that it is aborted as soon as the user's credential or permissions change."""
-        if transport is None:
-            yield
-            return
-        key = id(entry := (auth, transport))
+        key = id(entry := (auth, request))
         self._connections[key] = entry
         try:
             yield
@@ -186,7 +203,8 @@ class UserAuthenticator:
                             self._apply_update(_decode(line))
             self._cache_current.clear()
             if clock() - self._last_confirmed_time >= CACHE_STALE_TIMEOUT:
-                self._abort_connections_unless(lambda auth: False)
+                for auth, request in self._connections.values():
+                    abort_request(request, self._stale_cache_error(auth.digest))
             await asyncio.sleep(RECONNECT_DELAY if is_manager else FRESHNESS_POLL_INTERVAL)
 
     @asynccontextmanager
@@ -197,12 +215,12 @@ class UserAuthenticator:
             while True:
                 await sleep_aligned(FRESHNESS_POLL_INTERVAL)
                 with suppress(ShoalError):
-                    if self._users:
-                        await self._manager.call("GET", users_api.USERS_SYNC_PATH)
+                    if self._users or not self._cache_current.is_set():
+                        await self._sync_with_store()
                     if self._cache_current.is_set() and not limit.expired():
                         self._last_confirmed_time = asyncio.get_running_loop().time()
                         limit.reschedule(self._last_confirmed_time + CACHE_STALE_TIMEOUT)
-                self._abort_connections_unless(self._is_still_valid)
+                self._abort_revoked_connections()
 
         async def report_periodically() -> None:
             while True:
@@ -217,6 +235,14 @@ class UserAuthenticator:
                 task.cancel()
             await asyncio.wait(tasks)
 
+    async def _sync_with_store(self) -> None:
+        try:
+            await self._manager.call("GET", users_api.USERS_SYNC_PATH)
+        except ShoalError as error:
+            self._sync_error = error.message
+            raise
+        self._sync_error = ""
+
     def _apply_update(self, update: users_api.UsersUpdate) -> None:
         for id in [*self._users] if update.all else (*update.deleted, *(user.id for user in update.users)):
             if previous := self._users.pop(id, None):
@@ -225,11 +251,12 @@ class UserAuthenticator:
         for user in update.users:
             self._users[user.id] = user
             self._credentials |= {credential.digest: (user, credential) for credential in user.credentials}
-        self._abort_connections_unless(self._is_still_valid)
+        self._abort_revoked_connections()
         self._cache_updated.set()
         self._cache_updated = asyncio.Event()
         if update.all:
             self._last_confirmed_time = asyncio.get_running_loop().time()
+            self._sync_error = ""
             self._cache_current.set()
 
     def _is_still_valid(self, auth: AuthenticatedUser) -> bool:
@@ -241,10 +268,10 @@ class UserAuthenticator:
             and credential.expires_at > time.time()
         )
 
-    def _abort_connections_unless(self, keep: Callable[[AuthenticatedUser], bool]) -> None:
-        for auth, transport in self._connections.values():
-            if not keep(auth):
-                transport.abort()
+    def _abort_revoked_connections(self) -> None:
+        for auth, request in self._connections.values():
+            if request.transport is not None and not self._is_still_valid(auth):
+                request.transport.abort()
 
 
 def _permissions(user: UserRecord) -> tuple[str, tuple[str, ...]]:

@@ -67,7 +67,7 @@ class RegistryAuthenticator:
         caller = Caller(name, auth.user.role, auth.user.stacks, request.remote or "")
         check_repository_access(caller, request)
         request[CALLER_KEY] = caller
-        with users.track_connection(auth, request.transport):
+        with users.track_connection(auth, request):
             return await handler(request)
 
     async def _is_valid_header(self, header: str) -> bool:
