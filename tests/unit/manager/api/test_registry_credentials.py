@@ -71,7 +71,9 @@ async def test_credentials_are_sent_only_for_services_using_the_registry(manager
 
 async def test_update_that_only_adds_credentials_ends_the_restart_backoff(manager: Api) -> None:
     service = await create_service(manager)
-    held = Task(id="t", service_id=service.id, slot=1, desired_state=TaskState.PENDING, consecutive_restarts=20)
+    await manager.settle()
+    [task] = manager.store.view().all(Task)
+    held = replace(task, desired_state=TaskState.PENDING, consecutive_restarts=20)
     await manager.store.commit([PutObject(held)])
 
     path = f"/services/{service.id}"
