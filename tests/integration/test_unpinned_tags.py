@@ -74,6 +74,15 @@ async def test_local_tag_wins_until_it_is_pulled_again(node: Node) -> None:
     assert await node.start_task() is None
 
 
+async def test_task_with_a_pinned_image_does_not_move_a_loaded_tag(node: Node) -> None:
+    await load(node.store, archive([layer({"file": b"local"})], [node.name]))
+    pinned = f"{node.name}@{node.registry.image('prod', [])['digest']}"
+
+    await images.ensure_task_images(node.store, node.distribution, task(image=pinned), Assignments())
+
+    assert node.store.find(pinned).id != node.store.find(node.name).id
+
+
 async def test_local_image_is_used_if_the_registry_fails(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     node.registry.blobs.clear()
     assert await node.start_task() == "1"
