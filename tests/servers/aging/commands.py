@@ -98,6 +98,7 @@ READ_ONLY_COMMANDS = (
     "volume target key {target}",
     "volume target ls",
     "web ls",
+    "web requests",
     "web trust --print",
     "who-uses {volume}",
 )

@@ -6,24 +6,27 @@ from pathlib import Path
 
 import pytest
 
+from common.model import WebRoute
 from common.protocol.wire import NotableRequest
-from tests.unit.worker.proxy.test_accesslog import SERVICE_INDEX, haproxy_record, service
+from worker.proxy.accesslog import AccessLogNameMap
 from worker.proxy.history.notable import MAX_PATH_LENGTH, MAX_REQUESTS_PER_ROUTE, RETENTION, NotableRequestLog
-from worker.proxy.sites import build_proxy_sites
+from worker.proxy.log_records import RequestRecord
+from worker.proxy.sites import ProxySite, ServiceBackendPool
 
 ROUTE = "s1.example.com"
+ORDINARY_RECORD = RequestRecord(0, "", 200, 0, 0.01, ROUTE, "s1.0", "10.0.0.1", "GET", ROUTE, "/", "--", "")
 
 
 @pytest.fixture
 def log(tmp_path: Path) -> NotableRequestLog:
     log = NotableRequestLog(tmp_path / "requests")
-    log.set_sites(build_proxy_sites([service("s1", "1")]))
+    log.set_sites([ProxySite(ROUTE, (ServiceBackendPool("s1", WebRoute(host=ROUTE)),))])
     return log
 
 
 def observe(log: NotableRequestLog, age: float = 0, **fields: object) -> list[NotableRequest]:
-    record = haproxy_record(f"{ROUTE} s1.0 10.0.0.1")._replace(finished_at=time.time() - age, **fields)
-    log.observe(record, SERVICE_INDEX)
+    record = ORDINARY_RECORD._replace(finished_at=time.time() - age, **fields)
+    log.observe(record, AccessLogNameMap())
     return log.list_latest([ROUTE])
 
 
