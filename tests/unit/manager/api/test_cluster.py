@@ -253,7 +253,7 @@ async def test_overlay_gets_subnet_on_create_and_cannot_be_removed_in_use(manage
         ({"Name": "x", "Driver": "bridge"}, 400, "use overlay"),
         ({"Name": "x", "Driver": "overlay", "Ingress": True}, 403, "already has an ingress network"),
         ({"Name": "x", "Driver": "overlay", "Options": {"foo": "1"}}, 400, "unknown overlay network option 'foo'"),
-        ({"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.0.0.0/16"}]}}, 409, "Pool overlaps"),
+        ({"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.255.0.0/16"}]}}, 409, "Pool overlaps"),
         ({"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "x"}]}}, 400, "invalid subnet 'x'"),
         (
             {"Name": "x", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": "10.9.0.0/24", "Gateway": "10.8.0.1"}]}},

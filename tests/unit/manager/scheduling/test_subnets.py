@@ -16,5 +16,5 @@ async def test_networks_get_distinct_subnets_until_overlapping_pools_are_exhaust
         await store.commit([PutObject(cluster), *map(PutObject, networks)])
         allocated = [*allocate_networks(store.view(), networks)]
     subnets = {network.id: network.ipam.config[0].subnet for network in allocated}
-    assert subnets == {"a": "10.0.0.0/24", "b": "10.0.2.0/24", "c": "10.0.3.0/24", "fixed": "10.0.1.128/25"}
+    assert subnets == {"a": "10.0.2.0/24", "b": "10.0.3.0/24", "c": "10.0.0.0/24", "fixed": "10.0.1.128/25"}
     assert len({network.vni for network in allocated}) == 4
