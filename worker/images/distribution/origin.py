@@ -161,10 +161,12 @@ class ImagePullSource:
                 repository = await self.repository()
                 return await repository.head_manifest(self.reference.digest or self.reference.tag)
         except (RegistryError, Unavailable, TimeoutError) as error:
-            if not (self._accepted_digest and is_registry_outage(error)):
-                raise
-        self._private = True
-        return ManifestHead(self._accepted_digest)
+            if self._accepted_digest and is_registry_outage(error):
+                self._private = True
+                return ManifestHead(self._accepted_digest)
+            if isinstance(error, RegistryError) and error.status >= 500:
+                return None  # only a GET returns the registry's explanation
+            raise
 
     async def fetch_root_manifest(self, pins: GcPinSet) -> FetchedManifest:
         """Fetch the manifest or index that the reference names into the store."""
