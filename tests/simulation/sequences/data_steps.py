@@ -91,7 +91,7 @@ class DataSteps:
         require(result.code == 0, "down-succeeds", result.output)
 
         self._written.pop(IMAGE_VOLUME, None)
-        if store == "volume":
+        if store == self._file.store == "volume":  # one with a custom name stays if the last deploy lacked it
             self._written.pop(NAMED_VOLUME, None)
         self._revisions.clear()
         self._deploy()
