@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common.api import http
 from common.api.response_values import timestamp_json
 from common.auth.caller import DEPLOY, current_caller
-from common.errors import InvalidArgument, NotFound
+from common.errors import NotFound
 from common.model import Node, Service
 from common.protocol.wire import LoadRequest, NotableRequest, RouteSample
 from common.responses.web import (
@@ -41,10 +41,9 @@ class WebHistoryApi(Endpoints):
         return [web.get(HISTORY_PATH, self.show_history), web.get(REQUESTS_PATH, self.list_requests)]
 
     async def show_history(self, request: web.Request) -> web.Response:
+        """Return the history of `route`. Without one, it is empty."""
         route = request.query.get("route", "")
-        if not route:
-            raise InvalidArgument("no route is given: pass route=ADDRESS")
-        services = self._find_routes(route)[route]
+        services = self._find_routes(route).get(route, [])
         now = time.time()
         since, step = parse_history_range(request, now)
 

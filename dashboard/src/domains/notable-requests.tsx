@@ -27,7 +27,12 @@ function TaskLink({ id }: { id: string }) {
 }
 
 const COLUMNS: Column<NotableRequest>[] = [
-  { title: "Time", width: "110px", cell: ({ Time }) => <RelativeTime at={Date.parse(Time) / 1000} /> },
+  {
+    title: "Time",
+    width: "110px",
+    minViewport: "half",
+    cell: ({ Time }) => <RelativeTime at={Date.parse(Time) / 1000} />,
+  },
   { title: "Request", cell: ({ Method, Path }) => <span class="mono">{`${Method} ${Path}`}</span> },
   { title: "Status", width: "80px", cell: ({ Status }) => Status, sortKey: ({ Status }) => Status },
   {
@@ -38,7 +43,7 @@ const COLUMNS: Column<NotableRequest>[] = [
   },
   { title: "Task", width: "130px", minViewport: "half", cell: ({ TaskID }) => <TaskLink id={TaskID} /> },
   { title: "Proxy node", width: "130px", minViewport: "wide", cell: ({ Node }) => Node },
-  { title: "Cause", cell: ({ Cause }) => Cause },
+  { title: "Cause", minViewport: "half", cell: ({ Cause }) => Cause },
 ];
 
 /** Lists the route's latest slow and failed requests on all nodes. */

@@ -39,7 +39,6 @@ from common.model import (
 from common.net.tunnel_api import LOCATE_PATH
 from common.protocol import registry_api
 from manager.api import networks, nodes, secrets_configs, services, tasks
-from manager.api.web_history import HISTORY_PATH
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.lookup import object_names
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership
@@ -255,10 +254,6 @@ async def test_lists_and_filters_exclude_other_stacks(cluster: TwoStackCluster) 
     filters = {*services.FILTERS, *tasks.FILTERS, *nodes.FILTERS, *networks.NETWORK_FILTERS, *secrets_configs.FILTERS}
     for method, path in cluster.routes():
         if method != "GET" or "{" in path or path in STREAMING_PATHS:
-            continue
-        if (
-            path == HISTORY_PATH
-        ):  # not a list: it requires a route, and test_web_history.py covers that of another stack
             continue
         status, reply = await cluster.call_as(ALICE, method, path, stdout="1")
         if (roles := ROUTE_POLICY.get(f"GET {path}")) is not None:
