@@ -10,5 +10,5 @@ def nonexistent_name(text: str) -> str:
 
 def normalize_response(response: str, name: str) -> str:
     """Normalize a response for comparison: replace the requested name with N, restore the stack name and drop the timestamp."""
-    response = re.sub(r'"Since":\d+', "", response.replace(name, "N").replace(name.upper(), "N"))
+    response = re.sub(r'"(Since|Until)":\d+', "", response.replace(name, "N").replace(name.upper(), "N"))
     return response.replace("b1og", "blog") if nonexistent_name("blog") in name else response
