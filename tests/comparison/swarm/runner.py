@@ -1,6 +1,6 @@
 """Performs Swarm steps. Commands detach, and the runner waits for their effect, because Docker's client waits 5 more seconds."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from functools import partial
@@ -17,10 +17,11 @@ from tests.comparison.swarm.generate import IMAGES
 from tests.comparison.swarm.registry import CREDENTIALS, PORTS, create_local_archive, expand_image, registry_address
 from tests.comparison.swarm.stack import RESTART_DELAY, STACK_FILE, Stack
 from tests.comparison.swarm.targets import SwarmTarget
-from tests.comparison.targets import Observation
+from tests.comparison.targets import Observation, Result, Target
 from tests.harness.wait import until
 
 CONVERGENCE_TIMEOUT = 10  # seconds, on an idle machine
+_VERSION_CONFLICT = "update out of sequence"
 _CREATE_FLAGS = (
     "--network=host",
     f"--restart-delay={RESTART_DELAY}",
@@ -107,11 +108,18 @@ class SwarmRunner(SequenceRunner):
         self._counts[f"step: {verb}"] += 1
         with ThreadPoolExecutor() as pool:
             expected, *results = pool.map(partial(self._run_command, [*verb.split(), *arguments]), self._targets)
-        if expected.code and "update out of sequence" in expected.output:
+        if _VERSION_CONFLICT in expected.output:
             raise BrokenOracleError("Swarm updated a service during a command")
         command = Command(self._projects[0].name, verb, selected=set(map(self._full_name, services)))
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
+
+    def _run_command(self, arguments: Sequence[str], target: Target) -> Result:
+        """Swarm's own status updates can make a command fail. Only one that changes a single service is safe to repeat."""
+        result = super()._run_command(arguments, target)
+        if target is self._docker and arguments[0] == "service" and _VERSION_CONFLICT in result.output:
+            return super()._run_command(arguments, target)
+        return result
 
     def _wait_for_observation(self, target: SwarmTarget) -> Observation:
         # A node's restart backoff can delay its next attempt for minutes, so only Docker must have failed again.

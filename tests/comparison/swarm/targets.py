@@ -89,7 +89,7 @@ def _describe_slots(service: dict, tasks: list[dict], step_end: datetime) -> lis
     """Return the state of each slot in use: "current", "outdated", "rejected" or "changing"."""
     version = _describe_version(service["Spec"]["TaskTemplate"])
     is_paused = (service.get("UpdateStatus") or {}).get("State", "").endswith("paused")
-    states = {task["Slot"]: "changing" for task in tasks if task["DesiredState"] in ("ready", "running")}
+    states = {task["Slot"]: "changing" for task in tasks if task["DesiredState"] in ("pending", "ready", "running")}
 
     for task in tasks:
         is_recent = datetime.fromisoformat(task["CreatedAt"]) > step_end and task["Slot"] in states
