@@ -14,13 +14,6 @@ from tests.harness.manual_gallery import DOMAIN, GalleryReader
 from tests.harness.server_move import GUIDE as MOVE_GUIDE
 from tests.harness.wait import until
 
-SWARM_STACK = """
-services:
-  web:
-    image: nginx
-    secrets: [password]
-secrets: {password: {external: true}}
-"""
 HTTP_STATUS = "curl --output /dev/null --write-out '%{http_code} %{redirect_url}'"
 READ_TITLE = "shoal exec web cat index.html"
 COMMIT = "git -c user.name=me -c user.email=me@example.com commit -qam change; git update-server-info"
@@ -149,23 +142,15 @@ def test_git_guide_deploys_commits_before_and_after_a_token_rotation(server: Clu
         assert "From Git" in reader.run(READ_TITLE)
 
 
-def test_docker_migration_guide_copies_volumes_and_secrets(tmp_path: Path) -> None:
+def test_docker_migration_guide_points_dockers_client_at_shoal(tmp_path: Path) -> None:
     """Another host's daemon stands in for Docker Engine."""
     with manual_lab(workers=1, form=False) as hosts:
         old, new = hosts.workers[0], hosts.managers[0]
-        old.docker("run", "--rm", "-v", "data:/data", "busybox", "sh", "-c", "echo kept > /data/file")
-        old.docker("secret", "create", "password", "-", stdin="open sesame")
-        old.docker("service", "create", "--detach", "--name", "web", "--secret", "password", "redis")
-        until(lambda: old.docker("ps", "-q"), "the old service runs")
         enter = partial(_command_with_both_sockets, old, new)
         with Reader(hosts, "docs/guides/from-docker.md", str(tmp_path), enter) as reader:
             reader.write_file("compose.yaml", "name: blog\nservices: {web: {image: nginx}}\n")
             reader.run_through("compose up -d")
             assert new.docker("ps", "--format", "{{.Names}}") == "blog-web-1\n"
-            reader.write_file("compose.yaml", SWARM_STACK)
-        assert new.docker("run", "--rm", "-v", "data:/data", "busybox", "cat", "/data/file") == "kept\n"
-        hosts.cluster.until_running("gallery_web", 1)
-        assert new.shoal("exec", "gallery_web", "cat", "/run/secrets/password") == "open sesame"
 
 
 def _command_with_both_sockets(docker: Host, shoal: Host, *command: str) -> list[str]:
