@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
+from examples.lab.cluster import Cluster
 from examples.lab.hello import publish_hello_image
 from examples.lab.host import Host
 from examples.lab.hosts import Lab
@@ -62,7 +63,12 @@ def restart_with(host: Host, settings: dict[str, str]) -> None:
     (host.root / "etc/shoal").mkdir(exist_ok=True)
     lines = (f'{name} = "{value}"\n' for name, value in settings.items())
     (host.root / "etc/shoal/shoald.toml").write_text("".join(lines))
+    start_and_wait(host)
+
+
+def start_and_wait(host: Host) -> None:
     host.start()
+    Cluster([host]).until(lambda: host.docker("node", "ls", "-q"), "the manager responds", timeout=120)
 
 
 def recorded_store(host: Host) -> tuple[str, str]:
@@ -100,8 +106,7 @@ def test_create_and_add_give_only_managers_access(shared: Path) -> None:
 
 def test_lab_scenario_passes(shared: Path) -> None:
     with lab(managers=3, workers=1, form=False) as hosts, secure_etcd(hosts, shared, 3) as (server, settings):
-        for host in hosts.managers:
-            restart_with(host, settings)
+        hosts.each(lambda host: restart_with(host, settings))
         hosts.cluster.form()
         publish_hello_image(shared / "base.tar", *hosts.hosts)
         Scenario(hosts.cluster).run()
@@ -144,7 +149,7 @@ def test_setting_hid_the_state_in_0_5_0_and_no_longer_does(shared: Path) -> None
     with booted_lab(managers=1, workers=0) as hosts, secure_etcd(hosts, shared) as (server, settings):
         [host] = hosts.hosts
         host.install("e7cec61f")
-        host.start()
+        start_and_wait(host)
         host.docker("config", "create", "in-raft", "-", stdin="text")
         restart_with(host, settings)
         assert list_configs(host) == []

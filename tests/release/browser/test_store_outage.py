@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from playwright.sync_api import expect
 
 from tests.dashboard.browser import checked_pages, chromium
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
@@ -37,7 +38,7 @@ def check_outage_is_named(node: Daemon, directory: Path, start_outage: Callable[
         started_at = time.monotonic()
         for command in ("status", "dashboard", "doctor", "status"):
             if command == "dashboard":
-                page.get_by_role("alert").get_by_text(cause).first.wait_for()
+                expect(page.locator(".connection-banner")).to_contain_text(cause, timeout=30_000)
             else:
                 argv = node.inside("env", *variables, sys.executable, "-m", "shoal", command)
                 result = subprocess.run(argv, capture_output=True, text=True, cwd=REPO, timeout=120, check=False)
