@@ -184,6 +184,16 @@ def pinned_pull_sets_tag(check: Check, node: NodeHistory) -> bool:
     return _parse_push_step(check.shoal) > _parse_push_step(check.docker)
 
 
+def missing_login_keeps_credentials(check: Check, node: NodeHistory) -> bool:
+    """Swarm deletes them, and can no longer pull the image."""
+    is_private = any(container.image.startswith("private") for container in node.now.running.get(check.service, ()))
+    if check.service not in node.logged_out or not is_private:
+        return False
+    if check.service in node.docker_now.rejected:
+        return True
+    return check.aspect == "image" and _parse_push_step(check.shoal) > _parse_push_step(check.docker)
+
+
 def _parse_push_step(image: object) -> int:
     return int(str(image).split()[-1])
 
@@ -208,6 +218,13 @@ DIFFERENCES = (
         ("image",),
         "images.md",
         "Built, loaded and locally tagged images are not checked.",
+        is_swarm=True,
+    ),
+    Difference(
+        missing_login_keeps_credentials,
+        ("state", "kept tasks", "image"),
+        "images.md",
+        "Without a login, `--with-registry-auth` keeps a service's credentials.",
         is_swarm=True,
     ),
     Difference(

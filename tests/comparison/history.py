@@ -38,6 +38,7 @@ class NodeHistory:
 
     # Earlier steps
     docker_before: Observation = field(default_factory=Observation)
+    logged_out: set[str] = field(default_factory=set)  # the services that got --with-registry-auth without a login
     pinned_images: set[str] = field(default_factory=set)  # those that tasks have run by digest
     before: Observation = field(default_factory=Observation)
     last_containers: dict[str, ContainerView] = field(default_factory=dict)  # also of stopped services

@@ -35,8 +35,17 @@ class SwarmRunner(SequenceRunner):
 
     def set_up(self) -> None:
         super().set_up()
+        self._is_logged_in = False
         for service, registry in product(SERVICES, PORTS):
             self._push(service, f"{registry}:prod")
+
+    def _compare(self, target: Target, node: NodeHistory) -> None:
+        if "--with-registry-auth" in node.command.flags:
+            node.logged_out.update(service for service in node.command.selected if not self._has_login_for(service))
+        super()._compare(target, node)
+
+    def _has_login_for(self, service: str) -> bool:
+        return self._is_logged_in and self._expected.images.get(service, "").startswith(registry_address("private"))
 
     def _perform(self, step: str) -> None:
         super()._perform(step)
@@ -69,10 +78,12 @@ class SwarmRunner(SequenceRunner):
         self._run_docker("pull", expand_image(image, self._full_name(service)))
 
     def do_login(self) -> None:
+        self._is_logged_in = True
         user, password = CREDENTIALS
         self._run_docker("login", "--username", user, "--password", password, registry_address("private"))
 
     def do_logout(self) -> None:
+        self._is_logged_in = False
         self._run_docker("logout", registry_address("private"))
 
     def do_kill(self, service: str) -> None:
@@ -110,7 +121,10 @@ class SwarmRunner(SequenceRunner):
             expected, *results = pool.map(partial(self._run_command, [*verb.split(), *arguments]), self._targets)
         if _VERSION_CONFLICT in expected.output:
             raise BrokenOracleError("Swarm updated a service during a command")
-        command = Command(self._projects[0].name, verb, selected=set(map(self._full_name, services)))
+        if expected.code and all("failed to create service" in each.output for each in (expected, *results)):
+            raise BrokenOracleError("a deploy failed after updating a random part of the stack")
+
+        command = Command(self._projects[0].name, verb, set(arguments), selected=set(map(self._full_name, services)))
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
 
