@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -54,7 +54,10 @@ def measure_load_balancer() -> Iterator[BenchResult]:
         manager.shoal("web", "update", "--health-port", str(HEALTH_PORT))
         _deploy(testbed, {"services": {"web": SITE | _place_on("manager")}})
 
-        events = {"reboot": partial(_reboot, testbed, worker), "removal": partial(worker.shoal, "swarm", "leave")}
+        events: dict[str, Callable[[], object]] = {
+            "reboot": partial(_reboot, testbed, worker),
+            "removal": partial(worker.shoal, "swarm", "leave"),
+        }
         request = f"GET / HTTP/1.0\r\nHost: {HOSTNAME}"
         for name, event in events.items():
             for host in testbed.hosts:
