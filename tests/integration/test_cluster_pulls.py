@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 import pytest
 from msgspec.structs import replace
 
-from common.errors import NotFound
+from common.errors import NotFound, Unavailable
 from common.protocol.wire import Assignments, ServiceCredentials
 from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
@@ -133,3 +133,40 @@ async def test_denial_fails_the_task_and_ends_the_record(site: Site, status: int
     site.registry.outage_status = 503
     with pytest.raises(NotFound, match="503"):
         await site.start_task(1, site.pinned)
+
+
+@pytest.mark.parametrize("confined", [False, True])
+async def test_public_digest_needs_no_record_during_an_outage(site: Site, confined: bool) -> None:
+    await site.clients[0].list_volumes(parse_reference(site.tag), site.credentials)  # stores the manifests as private
+    site.registry.token = ""
+    site.credentials = ANONYMOUS
+    await site.start_task(1, site.pinned)
+
+    site.registry.outage_status = 503
+    for node in (2, 0):
+        site.records.clear()  # as with a manager of 0.5.0
+        await site.start_task(node, site.pinned, confined=confined)
+
+
+async def test_server_that_accepts_every_path_grants_nothing(site: Site) -> None:
+    await site.start_task(0, site.pinned)
+    website = FakeRegistry()
+    website.outage_status = 200
+    async with website.serve():
+        for node in (1, 0):
+            with pytest.raises(NotFound, match="manifest verification failed"):
+                await site.start_task(node, f"{website.host}/app@{site.digest}", "other", confined=True)
+    assert not any(node.store.components.blobs.is_public(site.digest) for node in site.nodes)
+
+
+async def test_failed_anonymous_pull_leaves_a_private_image_available(site: Site) -> None:
+    await site.start_task(0, site.pinned)
+    site.registry.outage_status = 503
+    with pytest.raises(Unavailable, match="503"):
+        await site.clients[0].pull_quietly(parse_reference(f"{site.registry.host}/other@{site.digest}"))
+    assert not site.nodes[0].store.components.blobs.is_public(site.digest)
+
+    async with asyncio.timeout(10):
+        while not (await site.nodes[1].sharing.locator.find_source(site.digest, authorized=True, seed=False)).node_id:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    await site.start_task(1, site.pinned)

@@ -219,6 +219,8 @@ class ImagePullSource:
 
     async def _manifest_from_cluster(self, pins: GcPinSet, digest: str) -> FetchedManifest | None:
         """Return the manifest if this node or a peer has it, and this pull is allowed to read it."""
+        if not self.authorized and self._credentials == ANONYMOUS:
+            await self._sharing.refresh_public_flag(digest)
         with suppress(NotFound, Unavailable):
             data = await self._read_blob(pins, digest, None, None)
             return FetchedManifest(data, read_media_type(data), digest)

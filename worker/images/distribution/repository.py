@@ -167,7 +167,9 @@ class RegistryRepositoryClient:
                 raise  # a GET would only repeat the failed login
             return None
 
-        digest = name if ":" in name else response.headers.get("Docker-Content-Digest", "")
+        digest = response.headers.get("Docker-Content-Digest", "")
+        if ":" in name and digest != name:
+            return None  # a login or maintenance page responds with 200 to every path
         if not is_sha256_digest(digest) or _content_type(response) in DOCKER_SCHEMA1:
             return None
         length = response.headers.get("Content-Length", "")

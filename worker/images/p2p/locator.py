@@ -42,6 +42,10 @@ class BlobLocator:
     def schedule_report(self) -> None:
         self._changed.set()
 
+    def report_again(self, digest: str) -> None:
+        self._reported.pop(raw_digest(digest), None)
+        self._changed.set()
+
     def report_abandoned_download(self, digest: str) -> None:
         self._abandoned.append(raw_digest(digest))
         self._changed.set()

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from common.errors import NotFound, ShoalError
+from common.errors import NotFound, ShoalError, Unavailable
 from common.protocol.wire import BlobSourceReply
 from worker.images.components import ImageStoreComponents
 from worker.images.layers import DigestMismatch
@@ -69,6 +69,19 @@ class PeerBlobSharing:
         self._components.blobs.touch(request.digest)
         self.locator.schedule_report()
         return path
+
+    async def refresh_public_flag(self, digest: str) -> None:
+        """Mark a blob that this node fetched with credentials as public if another node needed none."""
+        blobs = self._components.blobs
+        if digest not in blobs or blobs.is_public(digest):
+            return
+        try:
+            with suppress(NotFound, Unavailable):
+                async with self.peers.keep_open():
+                    await self._query_size(BlobRequest(digest))
+                blobs.mark_public([digest])
+        finally:
+            self.locator.report_again(digest)  # the managers assume that a node lacks the blobs that it requests
 
     @asynccontextmanager
     async def open(self, source: BlobSourceReply, digest: str, offset: int) -> AsyncIterator[BlobStream]:
