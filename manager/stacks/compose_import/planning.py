@@ -68,10 +68,13 @@ def check_nothing_left_behind(view: StoreView, prepared: PreparedDeployment) -> 
             problem = f"is already running in {_locate(view, project)}"
         else:
             continue
-        raise Conflict(
+        message = (
             f"project {name} {problem}. Run `shoal up --import` to copy the data and replace Docker's containers, or "
             "`shoal up --start-empty` to start without it. Docker's data stays in both cases"
         )
+        if project.obstacles and not project.containers:  # a stopped Docker's volumes are only known by name
+            message += ". A Swarm stack cannot be imported: copy its volumes as in docs/guides/from-docker.md"
+        raise Conflict(message)
 
 
 def describe_possible_projects(view: StoreView, prepared: PreparedDeployment) -> Iterator[str]:

@@ -182,6 +182,12 @@ def test_existing_volume_is_never_replaced():
         plan_import(new_cluster("blog_pgdata").view, prepare(), VAULT)
 
 
+def test_refusal_names_the_swarm_guide_while_docker_is_stopped():
+    stopped = replace(compose_project(), containers=[], obstacles=["its dockerd is not running"])
+    with pytest.raises(Conflict, match="A Swarm stack cannot be imported: copy its volumes"):
+        check_nothing_left_behind(new_cluster().view, prepare(stopped, choice="ask"))
+
+
 def test_first_deploy_asks_until_the_stack_has_its_own_volumes():
     taken_down = replace(compose_project(), containers=[])
     with pytest.raises(Conflict, match=r"Docker on node two.*blog_pgdata.*--import.*--start-empty"):
