@@ -49,7 +49,12 @@ def allocate_networks(view: StoreView, networks: Sequence[Network]) -> Iterator[
     def take_subnets(*avoided: Sequence[Subnet]) -> Iterator[str]:
         return chain.from_iterable(_take_free_subnets(default_pools, used, avoid) for avoid in avoided)
 
-    for_ingress = chain(_take_large_subnet(default_pools, used, local), take_subnets(local, small, []))
+    for_ingress = chain(
+        _take_large_subnet(default_pools, used, local),
+        take_subnets(local),
+        _take_large_subnet(default_pools, used, small),
+        take_subnets(small, []),
+    )
     for_others = take_subnets([*local, *first], local, [*small, *first], small, [])
     ipv6 = _take_free_subnets([(IPV6_POOL, 64)], used)
     vnis = {other.vni for other in view.all(Network)}
