@@ -12,7 +12,7 @@ import pytest
 from aiohttp import ClientSession
 from aiohttp.test_utils import TestServer
 
-from common.errors import Unavailable
+from common.errors import Conflict, Unavailable
 from common.model import Config, ConfigSpec, Node, NodeSpec
 from common.model.node import ManagerStatus
 from common.protocol.store_api import MIGRATE_PATH, StoreLocation
@@ -37,6 +37,7 @@ from tests.harness.logs import EtcdOptions
 from tests.harness.raft_group import InProcessNetwork
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
+from worker.membership.store_access import find_store_access_error
 
 IDS = ("a", "b", "c")
 
@@ -68,13 +69,18 @@ class Member:
             store = await stack.enter_async_context(open_store(self.cluster.open_log(settings, self.id)))
             group = await stack.enter_async_context(asyncio.TaskGroup())
             group.create_task(store.wait_for_migration())
-            routes = StoreMigrationEndpoints(store, self.settings, self.id, location).routes()
+            routes = StoreMigrationEndpoints(store, self.settings, self.id, location, self._require_access).routes()
             self.server = await stack.enter_async_context(TestServer(create_local_app(routes, store)))
             self.store = store
             try:
                 await asyncio.get_running_loop().create_future()
             finally:
                 self.store = None
+
+    async def _require_access(self, node: Node, location: StoreLocation) -> None:
+        for member in self.cluster.members:
+            if member.id == node.id and (error := await find_store_access_error(member.settings, location)):
+                raise Conflict(error)
 
     async def migrate(self, store: str, prefix: str = "") -> tuple[int, str]:
         assert self.server is not None
@@ -210,6 +216,22 @@ async def test_migration_from_raft_to_etcd_and_back_keeps_all_writes(
             await client.txn([], [delete_op(keys.all, prefix_end(keys.all))])
         await cluster.migrate(first, etcd_store(), str(tmp_path))
         await cluster.assert_consistent()
+
+
+async def test_migration_is_refused_until_every_manager_can_use_etcd(
+    tmp_path: Path, etcd_store: Callable[[], str]
+) -> None:
+    async with running_cluster(tmp_path, IDS) as cluster:
+        first, _, last = cluster.members
+        working = last.settings
+        last.settings = msgspec.structs.replace(working, store_ca=str(tmp_path / "missing.pem"))
+        status, body = await first.migrate(etcd_store(), str(tmp_path))
+        assert status == 409
+        assert "failed to load the etcd certificates" in body
+        assert all(member.is_serving("raft") for member in cluster.members)
+
+        last.settings = working
+        await cluster.migrate(first, etcd_store(), str(tmp_path))
 
 
 async def test_manager_offline_during_migration_finds_new_backend(
