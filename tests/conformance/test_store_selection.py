@@ -1,5 +1,6 @@
 """Tests which store a manager selects from its record, its data and its settings, against real etcd."""
 
+import socket
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -16,8 +17,10 @@ from manager.recovery.migration.store_location import save_store_location
 from manager.recovery.migration.switchover import StoreRedirect
 from manager.store.base import PutObject
 from manager.store.etcd.log import EtcdLog
+from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.move import StoreMigration
-from manager.store.raft.seeding import staged_raft_log_path
+from manager.store.raft.log import RaftLog
+from manager.store.raft.seeding import seed_raft_log, staged_raft_log_path
 from manager.store.store import open_store
 from tests.harness.etcd import EtcdCluster, etcd, shared_etcd_cluster
 from tests.harness.ports import free_port
@@ -137,3 +140,32 @@ async def test_restore_rewrites_the_record(stopped: str, tmp_path: Path) -> None
     staged_raft_log_path(tmp_path / "raft", LOG_KEY).mkdir()
     for _ in range(2):
         assert await select(tmp_path, stopped) == RAFT_LOCATION
+
+
+async def test_state_is_found_while_two_etcd_members_hang(server: EtcdCluster, tmp_path: Path) -> None:
+    await fill(server, tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        hanging = ",".join(f"127.0.0.1:{member.getsockname()[1]}" for member in (first, second))
+        store = server.store.replace("etcd://", f"etcd://{hanging},")
+        assert await select(tmp_path, store) == StoreLocation(store, str(tmp_path))
+
+
+async def check_log_with_standalone_snapshot(root: Path, voters: list[str]) -> None:
+    """Open a Raft log whose latest snapshot dates from before this node's cluster was created."""
+    async with open_store(InMemoryConsensusLog()) as standalone:
+        await standalone.commit([PutObject(Cluster(id="former", implicit=True))])
+        index, encode = standalone.capture_snapshot()
+    seed_raft_log(root / "raft", "node", dict.fromkeys(voters, ""), "token", index, encode())
+
+    selector = selection.StoreSelector(DaemonSettings(root=root), MEMBER, [], AsyncMock())
+    async with open_store(RaftLog(root / "raft", "node", joins=True)) as store:
+        selector.check_opened(store)
+
+
+async def test_abandoned_raft_log_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(Unavailable, match="state is not in"):
+        await check_log_with_standalone_snapshot(tmp_path, ["node"])
+
+
+async def test_shared_raft_log_is_not_judged_by_its_snapshot(tmp_path: Path) -> None:
+    await check_log_with_standalone_snapshot(tmp_path, ["node", "second", "third"])

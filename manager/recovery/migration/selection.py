@@ -29,12 +29,12 @@ from manager.recovery.migration.store_location import (
     save_store_location,
 )
 from manager.recovery.migration.switchover import StoreRedirect
-from manager.store.base import StoreView
+from manager.store.base import Store, StoreView
 from manager.store.store import StoreStateMachine
 from manager.store.view import LiveStoreView
 
 log = structlog.get_logger()
-ETCD_READ_TIMEOUT = 5.0  # seconds for each request
+ETCD_READ_TIMEOUT = 7.0  # seconds for each request; enough to try a third member after two that hang
 
 
 class _EtcdContents(NamedTuple):
@@ -67,10 +67,14 @@ class StoreSelector:
             log.warning("ignoring the store setting, because the state is in Raft: use `shoal cluster migrate`")
         return record.location
 
-    def check_opened(self, view: StoreView) -> None:
+    def check_opened(self, store: Store) -> None:
         """Raise Unavailable if a member has opened the Raft log that an earlier release abandoned when it switched to etcd."""
         if not self.identity.cluster_id or load_store_record(self.settings.root):
             return
+        if not store.is_leader():  # only a sole voter opens with its whole log applied, and an abandoned log has one
+            return
+
+        view = store.view()
         if any(cluster.implicit for cluster in view.all(Cluster)) and not holds_node_state(view, self.identity):
             raise self._state_not_found()
 
