@@ -160,6 +160,9 @@ class PathMoves:
         """Return the volume's path before this deploy."""
         return self._histories[stored].owner if stored in self._histories else stored
 
+    def has_had_path(self, stored: str, path: str) -> bool:
+        return stored in self._histories and path in self._histories[stored].paths
+
     def is_replacement(self, path: str, old: str) -> bool:
         """Return whether the user has accepted that `path`, or a directory around it, starts without the data of `old`."""
         return any(old in replaced for outer, replaced in self._replaced.items() if path_below(outer, path) is not None)

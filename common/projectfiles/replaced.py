@@ -114,10 +114,11 @@ class _ReplacementFinder:
     def _has_moved_within_mount(self, service: str, old: DataMount, path: str) -> bool:
         """Return whether the service saw the volume at `path` in an outer mount, such as `.`, and now sees it at its new path."""
         new_path = self._moves.current_path(old.root)
-        if not new_path or _target_of(self._find_covering_mount(service, old.target)) == old.target:
+        if not new_path or not self._moves.has_had_path(old.root, path):
             return False
         target = _join(old.target, posixpath.relpath(f"/{new_path}", f"/{path}"))
-        return DataMount(service, target, old.root, old.subpath) in self._after[service]
+        moved = old._replace(target=target)
+        return moved not in self._before and moved._replace(service=service) in self._after[service]
 
     def _deployed_path(self, mount: DataMount) -> str:
         return _join(self._moves.deployed_path(mount.root), mount.subpath)

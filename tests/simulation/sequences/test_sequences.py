@@ -18,6 +18,7 @@ DRAIN_ALL = "drain 0; wait 35; drain 1; wait 35; drain 2; wait 35"
 SEQUENCES = {
     "rollbacks after new paths": "new-path src broken; data-rollback 0; new-path uploads written",
     "renamed and reused path": "rename-path; drop-move; reuse-path; data-rollback 0",
+    "reused path after a rollback": "rename-path; data-rollback 0; reuse-path",
     "restored image volume": "data-up; set-storage cache none; data-rollback 0",
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",

@@ -2,6 +2,7 @@
 
 import pytest
 
+from common.compose.errors import ComposeError
 from common.projectfiles.deployed import DeployedPaths, data_mounts
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, USAGE_FIELD, WRITTEN
 from tests.harness.path_plans import after, checkout, mounts_of, plan, sent
@@ -85,3 +86,11 @@ def test_a_reverted_commit_keeps_later_data_mounted(tmp_path, deployed):
     added = plan(checkout(tmp_path, APP | DB), deployed, check=reporting(TRACKED))
     reverted = plan(checkout(tmp_path, APP), after(added), check=reporting(WRITTEN))
     assert mounts_of(reverted, "app") == {"/app": "path. content", "/app/data": "path.data content"}
+
+
+@pytest.mark.parametrize("mounts", [[], ["./storage:/app/storage"]])
+def test_a_mount_of_the_project_does_not_hide_a_rename(tmp_path, mounts):
+    deployed = after(plan(checkout(tmp_path, {"app": [".:/app", "./data:/app/storage"]})))
+    checkout(tmp_path, {"app": [".:/app", *mounts]})
+    with pytest.raises(ComposeError, match="would start without the data of"):
+        plan(tmp_path, deployed, check=reporting(TRACKED))
