@@ -101,7 +101,7 @@ class DataSteps:
         self._ensure_deployed()
         before = self._shared_objects()
         if self._file.store == "volume":
-            result = self._shoal("up", "--wait", "-p", "staging")
+            result = self._shoal("up", "--wait", "-p", "staging", file=DataProject())
             require(result.code and NAMED_VOLUME in result.output, "second-data-store-is-refused", result.output)
 
         for command in (("up", "--wait"), ("down", "--volumes")):
