@@ -15,14 +15,14 @@ from common.compose.service_names import compose_service_key
 from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
-from common.specs.project_mounts import project_volume_images
-from manager.scheduling.nested_volumes import with_nested_volumes
+from common.specs.project_mounts import project_volume_images, project_volume_mounts
+from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.policy import is_exposed, serves_requests
 from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
-from manager.state.slots import is_job, should_task_run
+from manager.state.slots import awaits_dependencies, is_job, should_task_run
 from manager.state.specs import is_trying_rotated_values
 from manager.state.stable_version import (
     has_working_task_of,
@@ -113,7 +113,7 @@ class _RollbackPlanner:
         restored = admit_rollback(self._view, service, target if is_unproven(service) else rotated, identity)
         is_rejected = self._failure or self._service.canary_state or service.canary_state
         restored = with_restored_version(service, restored, can_be_undone=not is_rejected)
-        restored = self._nest_volumes(restored, identity)
+        restored = self._nest_volumes(service, restored, identity)
         keeps_values = False
         if rotated != target:
             with suppress(ShoalError):  # the stable version returns even if the newer values are not admitted
@@ -129,10 +129,19 @@ class _RollbackPlanner:
         status = status.with_message(cause.message, cause.reason, cause.task_id)
         return _Restoration(replace(restored, update_status=None if is_job(service) else status), keeps_values)
 
-    def _nest_volumes(self, restored: Service, identity: Caller) -> Service:
-        """Mount the volumes that have left that of `.` since the restored version. This also replaces its remaining tasks."""
+    def _nest_volumes(self, service: Service, restored: Service, identity: Caller) -> Service:
+        """Mount the volumes that have left that of `.` since the restored version.
+
+        This replaces its working tasks, which is only worth an outage if they would miss a server's data.
+        """
         spec = with_nested_volumes(self._view, restored.spec)
         if spec == restored.spec:
+            return restored
+
+        known = project_volume_mounts(restored.spec.task_template)
+        added = project_volume_mounts(spec.task_template).keys() - known.keys()
+        is_needed = any(_is_used_by_server(self._view, volume) for volume in added)
+        if not is_needed and has_working_task_of(self._view, service, restored.spec):
             return restored
         try:
             return admit_rollback(self._view, restored, spec, identity)
@@ -269,6 +278,17 @@ def _find_restored_images(
 
 def _mounted_image(spec: ServiceSpec | None, volume: str) -> str | None:
     return project_volume_images(spec.task_template).get(volume) if spec else None
+
+
+def _is_used_by_server(view: StoreView, volume: str) -> bool:
+    """Return whether a server has started with the volume, or is about to and has no version to fall back to."""
+    servers = (user for user in view.find(Service, "volume", volume) if _is_server(view, user))
+    for server in servers:
+        if not is_unproven(server) and not awaits_dependencies(server):
+            return True
+        if has_started_with_volume(view, view.find(Task, "service", server.id), volume):
+            return True
+    return False
 
 
 def _is_server(view: StoreView, service: Service) -> bool:

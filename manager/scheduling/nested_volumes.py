@@ -7,7 +7,7 @@ Such a definition has the path's project files in its image of `.`, from which t
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -94,8 +94,11 @@ def _may_have_data(view: StoreView, placement: VolumePlacement, service: str) ->
         return True
     if any(user.spec.name != service for user in view.find(Service, "volume", name)):
         return True
-    started = filter(_has_started, view.find(Task, "node", placement.primary))
-    return any(task_mounts_volume(view, task, name) for task in started)
+    return has_started_with_volume(view, view.find(Task, "node", placement.primary), name)
+
+
+def has_started_with_volume(view: StoreView, tasks: Iterable[Task], volume: str) -> bool:
+    return any(task_mounts_volume(view, task, volume) for task in tasks if _has_started(task))
 
 
 def _has_started(task: Task) -> bool:

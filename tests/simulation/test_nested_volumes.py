@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import ContainerSpec, Node, ServiceMode, ServiceSpec
-from common.model.service import Placement, Replicated, UpdateConfig
+from common.model.service import Dependency, Placement, Replicated, TaskRestartPolicy, UpdateConfig
 from common.model.shared import Mount, VolumeOptions
 from common.project_paths import (
     AUTOMATIC,
@@ -93,6 +93,34 @@ def test_a_rollback_replaces_a_stable_task_that_cannot_see_a_volume(cluster: Sim
 def test_a_rollback_keeps_a_stable_task_if_the_volume_was_never_created(cluster: Simulation) -> None:
     (stable,) = cluster.running("web")
     reject_update(cluster)
+    assert [task.id for task in cluster.running("web")] == [stable.id]
+
+
+def test_a_failed_pull_of_two_services_keeps_their_stable_tasks(cluster: Simulation) -> None:
+    cluster.create("jobs", spec("jobs:1", ROOT))
+    cluster.advance(60)
+    names = ("web", "jobs")
+    stable = [task.id for name in names for task in cluster.running(name)]
+
+    cluster.rejects = lambda task: task.spec_version.index == 2
+    for name in names:
+        cluster.update(name, spec(f"{name}:2", ROOT, UPLOADS, order="start-first"))
+    cluster.advance(300)
+    assert [task.id for name in names for task in cluster.running(name)] == stable
+
+
+def test_a_failed_migration_keeps_the_stable_task(cluster: Simulation) -> None:
+    (stable,) = cluster.running("web")
+    root = mount("", "files:next")
+    cluster.fails = lambda task: task.service_id != stable.service_id
+    migration = spec("migrate", root, UPLOADS)
+    run_once = replace(migration.task_template, restart_policy=TaskRestartPolicy(condition="none"))
+    cluster.create("migrate", replace(migration, task_template=run_once))
+    dependency = Dependency(service="migrate", condition="completed")
+    cluster.update("web", replace(spec("web:2", root, UPLOADS), depends_on=[dependency]))
+    cluster.advance(300)
+
+    assert restored_mounts(cluster) == [ROOT]
     assert [task.id for task in cluster.running("web")] == [stable.id]
 
 
