@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -24,6 +25,7 @@ from worker.runtime.layout import OciBundleLayout
 from worker.volumes.local import LocalVolumeStore
 
 HOOK_TIMEOUT = 6 * 3600.0  # seconds; long enough to dump a large database
+_SUSPENSION_POLL_INTERVAL = 0.2  # seconds
 
 
 class VolumeQuiescer:
@@ -70,6 +72,7 @@ class VolumeQuiescer:
             await self._run_hooks(pre_hooks, "pre_copy")
             yield
         finally:
+            await _wait_while_suspended([container for container, _ in post_hooks])
             await self._run_hooks(post_hooks, "post_copy")
 
     async def _run_hooks(self, commands: Sequence[tuple[Container, list[str]]], hook: str) -> None:
@@ -138,6 +141,18 @@ class VolumeQuiescer:
                 for mount in container.record.mounts
             )
         ]
+
+
+async def _wait_while_suspended(containers: Sequence[Container]) -> None:
+    """Wait until fencing resumes or kills the containers, which would otherwise keep a lock that their pre-copy hook took.
+
+    A canceled copy does not wait, because that would keep the daemon from exiting.
+    """
+    task = asyncio.current_task()
+    if task is not None and task.cancelling():
+        return
+    while any(container.suspended for container in containers):  # noqa: ASYNC110 (there is no event to wait for)
+        await asyncio.sleep(_SUSPENSION_POLL_INTERVAL)
 
 
 def _find_hook_commands(

@@ -1,5 +1,6 @@
 """A volume's `before` and `behind` commands run only in the containers whose own task spec declares them."""
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any
 
@@ -8,6 +9,7 @@ import pytest
 from common.errors import Unavailable
 from common.model import ContainerSpec, Task, TaskSpec, VolumePlacementSpec
 from common.model.shared import Mount, VolumeOptions
+from tests.harness.wait import eventually
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.container.container import TASK_LABEL
 from worker.storage.replication import quiesce
@@ -26,7 +28,7 @@ class FakeNode:
     def add_container(self, name: str) -> None:
         record = SimpleNamespace(mounts=[SimpleNamespace(rw=True, type="volume", name=SPEC.name)])
         labels = {TASK_LABEL: name} if name in self.tasks else {}
-        self.containers.append(SimpleNamespace(name=name, labels=labels, running=True, record=record))
+        self.containers.append(SimpleNamespace(name=name, labels=labels, running=True, suspended=False, record=record))
 
     def add_task(self, name: str, source: str = SPEC.name, **commands: str) -> None:
         options = VolumeOptions(labels={f"shoal.{key}": command for key, command in commands.items()})
@@ -80,3 +82,16 @@ async def test_copy_fails_if_no_writer_declares_the_command(node: FakeNode) -> N
 async def test_volume_without_writers_is_copied_without_commands(node: FakeNode) -> None:
     await node.copy_volume()
     assert node.executed == [("", "copy")]
+
+
+async def test_post_copy_waits_until_fencing_resumes_the_writer(node: FakeNode) -> None:
+    node.add_task("db", before="lock", behind="unlock")
+    [db] = node.containers
+    db.suspended = True
+    copy = asyncio.create_task(node.copy_volume())
+    await eventually(lambda: ("", "copy") in node.executed, "the volume is copied")
+    assert ("db", "unlock") not in node.executed
+
+    db.suspended = False
+    await copy
+    assert node.executed[-1] == ("db", "unlock")
