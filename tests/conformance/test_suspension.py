@@ -209,6 +209,23 @@ async def test_stop_before_the_deadline_is_graceful(node: Node) -> None:
     await eventually(lambda: "saved" in node.output.read_text(), "the task has saved its data")
 
 
+async def test_grace_period_of_a_managers_stop_ends_with_the_lease(node: Node) -> None:
+    node.container.is_final_run = True
+    node.lease._write_deadlines()
+    assert deadline_file.read_fencing_deadlines(node.lease_directory)
+
+    node.outlast_lease()
+    node.assert_killed_without_running()
+
+
+async def test_non_terminating_signal_neither_thaws_nor_kills_a_suspended_writer(node: Node) -> None:
+    node.suspend()
+    node.outlast_lease()
+    await stopping.kill(node.deps, node.container, "WINCH")
+    node.run_watchdog()
+    node.assert_frozen()
+
+
 async def test_shutdown_stops_a_writer_without_waiting_for_the_managers(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -316,9 +316,7 @@ class VolumeLease:
 
     def _write_deadlines(self) -> None:
         """Rewrite the deadline file if its tasks have changed. Raises Unavailable on failure."""
-        tasks = (
-            [task for task in self._containers.list() if not task.is_permanently_stopped] if self.leased_volumes else []
-        )
+        tasks = [task for task in self._containers.list() if _can_write(task)] if self.leased_volumes else []
         entries = [
             (placements, self._build_deadline(task, placements))
             for task in tasks
@@ -370,6 +368,11 @@ class VolumeLease:
             cgroup=str(group.controller_dir("pids")),
             freezer=str(group.thaw_file_and_value[0]),
         )
+
+
+def _can_write(container: Container) -> bool:
+    """Return whether the container can start or still runs. The grace period of its last stop can be longer than the lease."""
+    return not container.is_permanently_stopped or container.running
 
 
 def _probe_watchdog(directory: Path, wake: bool) -> bool:

@@ -73,7 +73,7 @@ async def test_only_tasks_writing_to_replicated_volumes_have_deadlines(harness: 
         fake_container("own", "data", task=False),
     ]
     db = fake_container("db", "cache", "data")
-    harness.containers = [db, *others, fake_container("ended", "data", is_permanently_stopped=True)]
+    harness.containers = [db, *others, fake_container("ended", "data", is_permanently_stopped=True, running=False)]
     harness.lease.record_leader_ack(995.0)
     for container in harness.containers:
         await harness.lease.admit_task(container)
