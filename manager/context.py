@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from common.auth import caller
-from common.protocol.store_api import RAFT_LOCATION, StoreLocation
+from common.net.store_api import RAFT_LOCATION, StoreLocation
 from manager.state import audit
 from manager.state.commit_inputs import record_unapproved_changes
 from manager.state.scoped_view import view_for_caller

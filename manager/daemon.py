@@ -23,7 +23,7 @@ from common.identity.tls import NodeTlsContexts
 from common.log import set_log_node
 from common.model import Cluster
 from common.model.node import RaftConfig
-from common.protocol.store_api import StoreLocation
+from common.net.store_api import StoreLocation
 from common.settings import DaemonSettings
 from manager.api.followed_name import FollowedNameApi
 from manager.api.oidc import OidcApi

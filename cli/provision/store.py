@@ -20,7 +20,7 @@ from cli.provision.remote import RemoteHost, run_over_ssh
 from common.errors import InvalidArgument
 from common.net import etcd_probe
 from common.net.store_address import ETCD_SCHEME, check_store_address, check_store_certificate_flags, etcd_urls
-from common.protocol.store_api import (
+from common.net.store_api import (
     MIGRATE_PATH,
     STORE_CERTIFICATES_PATH,
     STORE_LOCATION_PATH,

@@ -19,7 +19,7 @@ from common.identity.csr import generate_key_and_csr, make_csr
 from common.identity.identity import NodeIdentity
 from common.identity.tls import NodeTlsContexts, pinned_roots_tls_context
 from common.identity.token import JoinToken
-from common.protocol.store_api import StoreLocation
+from common.net.store_api import StoreLocation
 
 ROOTS_PATH, JOIN_PATH, RENEW_PATH, RENEW_EXPIRED_PATH, LOCKED_CERTIFICATE_PATH = (
     f"/shoal/v1/ca/{name}" for name in ("roots", "join", "renew", "revive", "stand-in")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.fs.durable import fsync_directory, write_file_atomically
-from common.protocol.store_api import StoreCertificates
+from common.net.store_api import StoreCertificates
 from common.settings import DaemonSettings
 
 _DIRECTORY = Path("swarm") / "etcd"

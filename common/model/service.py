@@ -577,7 +577,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `update_gap`: like `listening_ports`, written only by manager/loops/update_gaps.py.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
-    - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/registry/accepted_images.py).
+    - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/accepted_images.py).
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
       the version of its last `up -V` (manager/stacks/removed_services.py).

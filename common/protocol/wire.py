@@ -36,10 +36,10 @@ from common.model import (
     WireGuard,
 )
 from common.model.service import TargetPorts
+from common.net.store_api import StoreLocation
 from common.protocol.checkup import DoctorFinding
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
-from common.protocol.store_api import StoreLocation
 from common.version import VERSION
 
 PROTOCOL = 1

@@ -20,9 +20,10 @@ from common.auth import caller
 from common.errors import InvalidArgument, Unavailable
 from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
 from common.protocol import registry_api
+from manager.api import accepted_images
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity, is_manager_request
-from manager.registry import accepted_images, garbage_collection, mutations, queries, replication
+from manager.registry import garbage_collection, mutations, queries, replication
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 

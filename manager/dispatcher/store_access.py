@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from common.errors import Conflict, Unavailable
 from common.model import Node
+from common.net.store_api import StoreLocation
 from common.protocol import wire
-from common.protocol.store_api import StoreLocation
 from manager.state.lookup import node_name
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from common.model import (
     Service,
     VolumePlacement,
 )
-from common.net.subnet_warnings import describe_address_shortage, describe_shortage_remedy
 from common.protocol.checkup import WARNING
+from common.specs.subnet_warnings import describe_address_shortage, describe_shortage_remedy
 from common.upgrade_lease import HEARTBEAT_LABEL, find_active_lease
 from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.dispatcher.proxy_config import services_with_routes

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from common.model import Network, Node, Service, Task
 from common.model.service_policy import START_FIRST
-from common.net.subnet_warnings import describe_address_shortage, describe_shortage_remedy
+from common.specs.subnet_warnings import describe_address_shortage, describe_shortage_remedy
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.allocator.networks import allocate_networks, is_network_allocated
 from manager.scheduling.allocator.services import service_overlay_networks

@@ -15,7 +15,7 @@ from aiohttp.test_utils import TestServer
 from common.errors import Conflict, Unavailable
 from common.model import Config, ConfigSpec, Node, NodeSpec
 from common.model.node import ManagerStatus
-from common.protocol.store_api import MIGRATE_PATH, StoreLocation
+from common.net.store_api import MIGRATE_PATH, StoreLocation
 from common.settings import DaemonSettings
 from manager.api.server import create_local_app
 from manager.recovery.migration.endpoints import StoreMigrationEndpoints, require_reachable_managers

@@ -10,7 +10,7 @@ from common.errors import Unavailable
 from common.identity import NodeIdentity
 from common.model import Cluster, Node, NodeSpec
 from common.net.etcd_probe import probe_etcd
-from common.protocol.store_api import RAFT_LOCATION, StoreLocation
+from common.net.store_api import RAFT_LOCATION, StoreLocation
 from common.settings import DaemonSettings
 from manager.recovery.migration import selection
 from manager.recovery.migration.store_location import save_store_location

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from common.api import http
 from common.identity.store_certificates import load_store_certificates, save_store_certificates
-from common.protocol.store_api import STORE_CERTIFICATES_PATH, StoreCertificates
+from common.net.store_api import STORE_CERTIFICATES_PATH, StoreCertificates
 from common.settings import DaemonSettings
 
 

@@ -22,11 +22,11 @@ from common.identity.identity import new_encryption_key, standalone_identity
 from common.identity.requests import CertificateResponse, JoinRequest, StoreCheckRequired
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.net.local_addresses import routed_host_subnets
-from common.net.subnet_warnings import describe_overlap
+from common.net.store_api import MIGRATE_PATH, STORE_LOCATION_PATH, StoreLocation
 from common.protocol import cluster_backup
 from common.protocol.node_data import LEAVE_WARNINGS_PATH, NO_MANAGER_WARNING, DataLossWarnings
-from common.protocol.store_api import MIGRATE_PATH, STORE_LOCATION_PATH, StoreLocation
 from common.settings import DaemonSettings
+from common.specs.subnet_warnings import describe_overlap
 from common.text.addresses import join_host_port
 from worker.host import host
 from worker.membership import addresses, certificates

@@ -8,7 +8,7 @@ from common.errors import InvalidArgument
 from common.identity.store_certificates import load_store_certificates
 from common.net.etcd_probe import probe_etcd
 from common.net.store_address import ETCD_SCHEME, etcd_urls
-from common.protocol.store_api import StoreLocation
+from common.net.store_api import StoreLocation
 from common.settings import DaemonSettings
 
 

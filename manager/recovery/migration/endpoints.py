@@ -14,7 +14,7 @@ from common.api import http
 from common.errors import Conflict, InvalidArgument, ShoalError, Unavailable
 from common.model import Cluster, Node
 from common.net.store_address import check_store_address
-from common.protocol.store_api import MIGRATE_PATH, RAFT_LOCATION, STORE_LOCATION_PATH, StoreLocation
+from common.net.store_api import MIGRATE_PATH, RAFT_LOCATION, STORE_LOCATION_PATH, StoreLocation
 from common.settings import DaemonSettings
 from manager.recovery.migration.store_location import migration_destination
 from manager.state.lookup import node_name

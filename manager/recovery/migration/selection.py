@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from common.errors import ShoalError, Unavailable
 from common.identity import NodeIdentity, NodeIdentityFile
 from common.model import Cluster, Node
-from common.protocol.store_api import RAFT_LOCATION, StoreLocation
+from common.net.store_api import RAFT_LOCATION, StoreLocation
 from common.settings import DaemonSettings
 from manager.recovery.migration.store_location import (
     LOCATION_FILE,

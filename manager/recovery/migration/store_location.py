@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from common.errors import Unavailable
 from common.fs.durable import write_file_atomically
 from common.net.store_address import ETCD_SCHEME
-from common.protocol.store_api import StoreLocation
+from common.net.store_api import StoreLocation
 from common.settings import DaemonSettings
 from manager.store.base import Store
 from manager.store.move import StoreMigration

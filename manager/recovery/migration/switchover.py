@@ -13,7 +13,7 @@ import structlog
 
 from common.errors import ShoalError, Unavailable, leaf_exceptions
 from common.identity import requests
-from common.protocol.store_api import STORE_LOCATION_PATH, StoreLocation
+from common.net.store_api import STORE_LOCATION_PATH, StoreLocation
 from common.settings import DaemonSettings
 from manager.recovery.migration.store_location import (
     cluster_store_location,

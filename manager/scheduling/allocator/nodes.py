@@ -11,7 +11,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from common.model import Network, NetworkAttachment, Node, Service
-from common.net.subnet_warnings import describe_overlap
+from common.specs.subnet_warnings import describe_overlap
 from manager.scheduling.allocator.addresses import AddressAllocator, Subnet
 from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.scheduling.allocator.services import find_ingress_network

@@ -29,6 +29,7 @@ import common.model.task
 import common.model.user
 import common.model.volume_placement
 import common.model.web
+import common.net.store_api
 import common.net.tunnel_api
 import common.protocol.attachment_api
 import common.protocol.backup_api
@@ -44,7 +45,6 @@ import common.protocol.project_files_api
 import common.protocol.references
 import common.protocol.registry_api
 import common.protocol.slot_pins
-import common.protocol.store_api
 import common.protocol.users_api
 import common.protocol.wire
 import common.settings
@@ -382,7 +382,7 @@ FILES: dict[str, Any] = {
     "stand-in certificate file": worker.membership.stand_in.StandInCertificate,
     "proxy request counters file": worker.proxy.history.counters.CounterState,
     "store location file": manager.recovery.migration.store_location.StoreRecord,
-    "store certificates": common.protocol.store_api.StoreCertificates,
+    "store certificates": common.net.store_api.StoreCertificates,
     "store check before a join": common.identity.requests.StoreCheckResponse,
     "usage history file": manager.dispatcher.usage.points.UsagePoint,
     "archived log description": worker.engine.container.log_archive.ArchivedTask,

@@ -11,10 +11,10 @@ from common.model.account import ClusterCredentials
 from common.model.receiver import Alert, Receiver
 from common.model.stack import GitOpsSource, ProjectOrigin, Revision, RevisionSource
 from common.model.user import User
+from common.net.store_api import StoreLocation
 from common.protocol import checkup, compose_import_api, node_data, registry_api, slot_pins, users_api
 from common.protocol.doctor import NetworkDiagnosis
 from common.protocol.project_files_api import CheckFilesResponse
-from common.protocol.store_api import StoreLocation
 from common.responses import backups, doctor, imports, nodes, notifications, registry, services, stacks, users
 from common.responses.cluster import StoreLocationJson
 from common.responses.plans import Plan

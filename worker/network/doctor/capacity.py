@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from common.model import NetworkInspect
-from common.net.subnet_warnings import describe_address_shortage, describe_shortage_remedy
 from common.protocol.checkup import WARNING, DoctorFinding
+from common.specs.subnet_warnings import describe_address_shortage, describe_shortage_remedy
 
 
 def find_local_address_shortages(networks: Iterable[NetworkInspect]) -> Iterator[DoctorFinding]:

@@ -18,7 +18,7 @@ from cli.provision.bundle import ReleaseBundle
 from cli.provision.facts import DaemonFacts, HostFacts, parse_facts
 from cli.provision.findings import Finding
 from cli.session import CliSession
-from common.protocol.store_api import MIGRATE_PATH, STORE_CERTIFICATES_PATH, STORE_LOCATION_PATH
+from common.net.store_api import MIGRATE_PATH, STORE_CERTIFICATES_PATH, STORE_LOCATION_PATH
 from common.version import NODE_VERSION
 
 JOIN_TOKEN = "SWMTKN-1-secret"
