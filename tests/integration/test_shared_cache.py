@@ -169,11 +169,12 @@ def test_the_chains_second_host_dies_in_the_middle(lab: ClusterLab, registry: Up
 @pytest.mark.usefixtures("restore_sharing")
 def test_the_leader_dies_while_all_hosts_pull(lab: ClusterLab, registry: Upstream) -> None:
     registry.push("leaderless:1", [random_layer(f"f{n}", 3 * MEGABYTE) for n in range(6)])
+    leader = lab.cluster.leader()  # this query can time out once the downloads saturate the links
     lab.slow("all", "all", 24_000_000)
     with ThreadPoolExecutor(len(lab.hosts)) as pool:
         pulls = [pool.submit(pull, host, "leaderless:1") for host in lab.hosts]
         until(lambda: sum(map(partial_bytes, lab.hosts)) > 6 * MEGABYTE, "the downloads are in progress")
-        lab.cluster.leader().kill_daemon("manager")
+        leader.kill_daemon("manager")
         for future in pulls:
             future.result()
     fetch_counts = registry.fetch_counts().values()
