@@ -20,11 +20,14 @@ LONG_TESTS := $(addprefix tests/simulation/,data_safety sequences variables test
     test_raft_restored_disks.py test_stacks.py test_volume_data.py) \
     $(addprefix tests/unit/,scaling manager/api/test_field_policy.py manager/api/test_stack_isolation.py \
     worker/test_project_content_properties.py)
+# The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
+LONG_LABS := $(patsubst %,tests/integration/test_%.py,cluster_access cluster_encryption cluster_host_changes database demo disk_space \
+    failover_offline manual_cluster remote_containers up_transfer upgrade web_cluster)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-simulations test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -79,7 +82,7 @@ test-all: test test-remainder
 test-remainder: docs test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-aging test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-labs test-aging test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -91,7 +94,11 @@ compiled: setup
 
 # These tests mostly wait for daemons, so it takes five workers to keep two processors busy.
 test-integration: compiled
-	$(GUARDED_PYTEST) -n 5 $(PARALLEL) --durations 20 $(addprefix --ignore tests/,$(QUICK_SUITES) $(SEPARATE_SUITES)) tests
+	$(GUARDED_PYTEST) -n 5 $(PARALLEL) --durations 20 $(LONG_LABS:%=--ignore %) \
+	    $(addprefix --ignore tests/,$(QUICK_SUITES) $(SEPARATE_SUITES)) tests
+
+test-labs: compiled
+	$(GUARDED_PYTEST) -n 5 $(PARALLEL) $(LONG_LABS)
 
 test-dashboard:
 	@packaging/setup browser
@@ -182,6 +189,7 @@ test-debian:
 test-haproxy:
 	@packaging/setup vms
 	@packaging/setup browser
+	@packaging/dashboard
 	$(PYTEST) tests/release/browser
 	$(PY) -m tests.release.distributions.haproxy .venv/haproxy
 	PATH=$(CURDIR)/.venv/haproxy:$$PATH $(PYTEST) tests/release/browser tests/unit/worker/proxy tests/conformance/test_admitted_specs.py \

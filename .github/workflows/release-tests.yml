@@ -28,6 +28,7 @@ jobs:
           - test-debian
           - test-deploys
           - test-haproxy
+          - test-labs
           - test-node
           - test-platforms
           - test-postgres-ha
