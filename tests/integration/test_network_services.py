@@ -95,6 +95,7 @@ async def test_vip_holds_only_the_listed_ports_and_never_its_own_task() -> None:
             async with greeter(server.path, "server"):
                 await node.networks.set_endpoints([make_service_endpoint("10.0.9.5")])
                 await connecting
+                assert b"server" in await asyncio.get_running_loop().sock_recv(waiting, 100)
 
 
 async def test_vip_is_reachable_without_a_dns_lookup() -> None:
