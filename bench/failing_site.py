@@ -15,7 +15,7 @@ from bench.build_clients import BuildClients, build_clients
 from bench.client import poll_until
 from bench.daemons import IMAGE, run_shoald
 from bench.figure import BenchResult
-from cli.stack.status import STATUS_PATH
+from cli.stack.watch.status import STATUS_PATH
 from tests.harness.daemon import Daemon
 from tests.harness.failing_site import BREAK_FILE, failing_site_project, visit_front_page
 

@@ -89,7 +89,7 @@ def main() -> None:
     gc.set_threshold(_OBJECTS_BEFORE_GC)
     from cli.follow.checkout import deploy_checkout
 
-    importlib.import_module("cli.stack.image_sources")  # while git is still fetching
+    importlib.import_module("cli.stack.build.image_sources")  # while git is still fetching
     job: CheckoutJob = json.load(sys.stdin)
     _enter_sandbox(job)
     _drop_privileges()

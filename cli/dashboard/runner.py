@@ -18,7 +18,7 @@ from cli.dashboard.auth import DashboardBrowserAuth
 from cli.dashboard.proxy import open_daemon_proxy
 from cli.dashboard.server import DashboardServer, Json
 from cli.escape import echo
-from cli.stack.request import add_user_and_registry_auth
+from cli.stack.commit.request import add_user_and_registry_auth
 from common.aio import asyncio311
 from common.errors import Unavailable
 from common.web import dashboard

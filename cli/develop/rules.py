@@ -12,7 +12,7 @@ from cli.build.directory import DOCKERIGNORE, read_dockerignore
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import COMPOSE_FILE_NAMES, ComposeProject
 from cli.escape import echo
-from cli.stack.build_config import ServiceImageBuild, plan_builds
+from cli.stack.build.config import ServiceImageBuild, plan_builds
 from common.compose.develop import REBUILD, SYNC_EXEC, DevelopWatchRule, parse_watch_rules
 from common.compose.errors import ComposeError
 from common.compose.mount_syntax import expand_short_mount_syntax

@@ -26,12 +26,12 @@ from cli.service.health import fetch_service_health
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.show.tasks import IdToNameResolver
-from cli.stack.images import build_project_images
-from cli.stack.monitor import DeploymentMonitor
-from cli.stack.node import DeployTargetNode
-from cli.stack.request import build_deployment, send_deployment
-from cli.stack.shared_images import find_image_building_services
-from cli.stack.target import confirm_remote_target
+from cli.stack.build.images import build_project_images
+from cli.stack.checkout.shared_images import find_image_building_services
+from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.confirm.target import confirm_remote_target
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.watch.monitor import DeploymentMonitor
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cli.build.directory import BuildContextDirectory, DockerfileNotFound
 from cli.compose.find import ComposeProject
-from cli.stack.build_config import ServiceImageBuild, plan_builds
+from cli.stack.build.config import ServiceImageBuild, plan_builds
 from common.compose.build_contexts import is_local_build_context
 from common.compose.errors import ComposeError
 from common.composefile.contents import SECTIONS, skippable_secrets_or_configs

@@ -14,14 +14,14 @@ from cli.credentials import CredentialStore
 from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
 from cli.follow.project import describe_followed_files, find_followed_name, load_followed_project
-from cli.stack.build_flags import BuildFlags
-from cli.stack.deploy_checks import confirm_project_origin
-from cli.stack.node import DeployTargetNode
-from cli.stack.plan import format_deploy_plan, print_plan_notes
-from cli.stack.plan_masking import mask_plan_values
-from cli.stack.prepare import build_images_and_deployment
-from cli.stack.request import send_deployment
-from cli.stack.variables import require_stored_variables, warn_about_env_files
+from cli.stack.build.flags import BuildFlags
+from cli.stack.build.prepare import build_images_and_deployment
+from cli.stack.checkout.variables import require_stored_variables, warn_about_env_files
+from cli.stack.checks.deploy_checks import confirm_project_origin
+from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
+from cli.stack.commit.plan_masking import mask_plan_values
+from cli.stack.commit.request import send_deployment
+from cli.stack.deployed.node import DeployTargetNode
 from common.compose.variables import SELECTION_VARIABLES, split_variable_key
 from common.protocol.checkout_job import CheckoutJob
 

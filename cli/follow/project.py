@@ -9,7 +9,7 @@ from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES, ComposeProject, ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.node import DeployTargetNode
 from common.compose.variables import DOTENV, StoredVariables, project_variables, stored_compose_files
 from common.composefile.load import sanitize_project_name
 from common.protocol.checkout_job import CheckoutJob

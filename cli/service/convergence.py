@@ -1,6 +1,6 @@
 """Follows a service's update status after a direct change, as Docker's client does. cli/service/watch.py renders it.
 
-Stack deploys read their recorded outcome instead (cli/stack/progress.py).
+Stack deploys read their recorded outcome instead (cli/stack/watch/progress.py).
 """
 
 from __future__ import annotations

@@ -17,9 +17,9 @@ from cli.compose.find import (
 )
 from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.checkout.variables import load_stack_project
+from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.options import project_options_from
-from cli.stack.variables import load_stack_project
 from common.compose.names import STACK_LABEL
 
 

@@ -10,7 +10,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.compose.find import ComposeProjectOptions
 from cli.escape import echo
-from cli.stack.variables import load_stack_project
+from cli.stack.checkout.variables import load_stack_project
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
@@ -24,8 +24,8 @@ def warn_about_undeployed_files(
     specs = [service["Spec"] for service in services if _mounts_project_paths(service["Spec"])]
     if not specs:
         return
-    from cli.stack.node import DeployTargetNode  # imported lazily: most restarts do not need the planner
-    from cli.stack.project_files import ProjectFileSender
+    from cli.stack.commit.project_files import ProjectFileSender
+    from cli.stack.deployed.node import DeployTargetNode  # imported lazily: most restarts do not need the planner
     from common.composefile.normalize import normalize_project
 
     with suppress(ApiError, CliError, ComposeError):

@@ -12,10 +12,10 @@ from cli.compose.find import ComposeProject
 from cli.names.actions import request_start, stop_services_and_wait, wait_task_exit_codes
 from cli.names.services import compose_service_name
 from cli.service.health import ServiceHealth, fetch_service_health
-from cli.stack.logs import LOG_DRAIN_DELAY
-from cli.stack.monitor import DeploymentMonitor
-from cli.stack.node import DeployTargetNode
-from cli.stack.request import DeploymentBody, send_deployment
+from cli.stack.commit.request import DeploymentBody, send_deployment
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.watch.logs import LOG_DRAIN_DELAY
+from cli.stack.watch.monitor import DeploymentMonitor
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, is_pre_start_job
 from common.composefile.normalize import drop_dependencies

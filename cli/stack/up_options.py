@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from cli.api.errors import CliError
 from cli.flags.usage import warn_ignored
-from cli.stack.build_flags import BuildFlags
+from cli.stack.build.flags import BuildFlags
 from common.compose.import_choice import ASK_ABOUT_IMPORT, IMPORT_PROJECT, START_EMPTY
 
 

@@ -1,4 +1,4 @@
-"""Endpoints that record which checkout built an image ahead of its deploy. cli/stack/build_records.py uses them."""
+"""Endpoints that record which checkout built an image ahead of its deploy. cli/stack/build/records.py uses them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Describes where the settings of a deployed object came from, for the checks before the next deploy (cli/stack/guard)."""
+"""Describes where the settings of a deployed object came from, for the checks before the next deploy (cli/stack/checks/guard)."""
 
 from __future__ import annotations
 

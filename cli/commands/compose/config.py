@@ -9,8 +9,8 @@ from cli.compose.render import render_compose_sections
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import names_argument
 from cli.session import CliSession
+from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.current import load_current_project
-from cli.stack.shared_images import built_image_name
 from common.composefile.normalize import normalize_project
 
 

@@ -19,20 +19,20 @@ from cli.service.health import fetch_service_health
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
-from cli.stack.build_flags import BuildFlags
+from cli.stack.build.existing_images import find_or_build_images
+from cli.stack.build.flags import BuildFlags
+from cli.stack.build.image_sources import prepare_project_images
+from cli.stack.build.running_images import replace_rolled_back_images
+from cli.stack.checks.database_ports import confirm_new_database_ports
+from cli.stack.checks.deploy_checks import confirm_project_origin, load_and_announce_project
+from cli.stack.commit.plan import print_plan_notes
+from cli.stack.commit.request import build_deployment
 from cli.stack.current import announce_remote_project, current_project_name, find_project_services
-from cli.stack.database_ports import confirm_new_database_ports
-from cli.stack.deploy_checks import confirm_project_origin, load_and_announce_project
-from cli.stack.existing_images import find_or_build_images
-from cli.stack.image_sources import prepare_project_images
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.down.teardown import remove_services
+from cli.stack.down.volume_scope import read_volume_scope
 from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
-from cli.stack.plan import print_plan_notes
-from cli.stack.request import build_deployment
-from cli.stack.running_images import replace_rolled_back_images
-from cli.stack.teardown import remove_services
 from cli.stack.up_flags import PULL_POLICIES, deploy_project, override_pull_policy
-from cli.stack.volume_scope import read_volume_scope
 from common.compose.names import STACK_LABEL
 
 _services_argument = names_argument("SERVICE", required=False)

@@ -20,18 +20,18 @@ from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.build.existing_images import ChosenImages, find_or_build_images
+from cli.stack.build.running_images import replace_rolled_back_images
+from cli.stack.checks.database_ports import confirm_new_database_ports
+from cli.stack.commit.plan import print_plan_notes
+from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import load_current_project
-from cli.stack.database_ports import confirm_new_database_ports
-from cli.stack.existing_images import ChosenImages, find_or_build_images
-from cli.stack.node import DeployTargetNode
-from cli.stack.one_off import run_attached_one_off, wait_for_one_off_task
-from cli.stack.plan import print_plan_notes
-from cli.stack.request import build_deployment, send_deployment
-from cli.stack.run_dependencies import start_dependencies
-from cli.stack.run_files import CopiedPath, OneOffFiles
-from cli.stack.run_mounts import RunMounts
-from cli.stack.running_images import replace_rolled_back_images
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.run.dependencies import start_dependencies
+from cli.stack.run.files import CopiedPath, OneOffFiles
+from cli.stack.run.mounts import RunMounts
+from cli.stack.run.one_off import run_attached_one_off, wait_for_one_off_task
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels

@@ -20,7 +20,7 @@ from cli.names.arguments import name_argument
 from cli.names.containers import resolve_container_id
 from cli.session import CliSession
 from cli.show.files import open_input, read_chunks, save_stream
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 copy_options = option_group(
     click.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs"),

@@ -21,7 +21,7 @@ from cli.names.containers import pick_task_container, run_on_container_or_servic
 from cli.names.services import ServiceOrStackMatch
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 from cli.terminal.attached import AttachOptions, relay_until_exit_or_detach
 from cli.terminal.tty import check_stdin_is_tty, console_size, has_unread_stdin
 from common.notation.pairs import collect_environment

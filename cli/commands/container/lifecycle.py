@@ -20,8 +20,8 @@ from cli.names.containers import run_on_container_or_services, running_tasks, ta
 from cli.names.services import Service, ServiceOrStackMatch
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
-from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import project_targets_argument, targets_argument
+from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.undeployed_files import warn_about_undeployed_files
 
 _signal_option = click.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")

@@ -16,8 +16,8 @@ from cli.run.session import ContainerAttachment
 from cli.run.session import start_container_by_id as start_container
 from cli.session import CliSession
 from cli.show.objects import for_each_name
-from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import project_targets_argument
+from cli.stack.confirm.announce import announce_remote_target
 from cli.terminal.attached import AttachOptions
 from cli.terminal.tty import check_stdin_is_tty
 

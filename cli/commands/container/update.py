@@ -12,7 +12,7 @@ from cli.names.arguments import names_argument
 from cli.run.resources import updatable_resource_options
 from cli.session import CliSession
 from cli.show.objects import for_each_name
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="CONTAINER [CONTAINER...]", examples=["shoal update --memory 1g --cpus 1.5 web"])

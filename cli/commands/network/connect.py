@@ -10,7 +10,7 @@ from cli.flags.field import build_request_body, pairs_to_dict, request_field_lis
 from cli.flags.types import PAIR
 from cli.names.arguments import name_argument
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 _IPAM = "EndpointConfig.IPAMConfig"
 

@@ -15,7 +15,7 @@ from cli.service.references import resolve_spec_references
 from cli.service.spec import MODES, build_service_spec
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(

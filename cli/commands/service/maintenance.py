@@ -10,7 +10,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(

@@ -16,8 +16,8 @@ from cli.names.arguments import complete_argument, name_argument
 from cli.names.project_services import fetch_service
 from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list
-from cli.stack.announce import announce_remote_target
-from cli.stack.pins import PINS_PATH
+from cli.stack.confirm.announce import announce_remote_target
+from cli.stack.watch.pins import PINS_PATH
 
 if TYPE_CHECKING:
     from common.responses.services import PinJson, PinListingJson, RepinJson

@@ -11,7 +11,7 @@ from cli.names.project_services import fetch_service
 from cli.names.removal import remove_by_any_name
 from cli.session import CliSession
 from cli.show.objects import for_each_name
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE [SERVICE...]")

@@ -11,7 +11,7 @@ from cli.names.arguments import name_argument
 from cli.names.project_services import fetch_service
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE")

@@ -12,7 +12,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.project_services import fetch_service
 from cli.service.runs import follow_job_run
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
     from common.responses.services import JobRunJson

@@ -13,7 +13,7 @@ from cli.names.project_services import fetch_service
 from cli.service.spec import set_replicas as set_scale
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(

@@ -27,7 +27,7 @@ from cli.service.spec import ServiceFlags, apply_update_options
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 from common.compose.names import STACK_LABEL
 
 if TYPE_CHECKING:

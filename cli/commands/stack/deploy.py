@@ -16,14 +16,14 @@ from cli.flags.shared import no_progress_option
 from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument
+from cli.stack.commit.plan import print_plan_notes
+from cli.stack.commit.request import encode_deployment
+from cli.stack.commit.request import send_deployment as deploy_stack
+from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import load_current_project, require_current_project
-from cli.stack.node import DeployTargetNode
-from cli.stack.plan import print_plan_notes
-from cli.stack.request import encode_deployment
-from cli.stack.request import send_deployment as deploy_stack
-from cli.stack.status import warn_about_unreachable_services
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.images import LOCAL_PULL_POLICIES
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
 from common.compose.service_names import cluster_service_name

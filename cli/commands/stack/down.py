@@ -15,15 +15,15 @@ from cli.flags.shared import stop_timeout_option
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
-from cli.stack.announce import announce_target
+from cli.stack.checkout.variables import with_stored_variables
+from cli.stack.confirm.announce import announce_target
+from cli.stack.confirm.target import can_ask_about_target, confirm_origin, confirm_remote_target
 from cli.stack.current import select_stack_services
-from cli.stack.image_removal import list_project_images, remove_project_images
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.down.image_removal import list_project_images, remove_project_images
+from cli.stack.down.teardown import remove_stack, remove_with_dependents
+from cli.stack.down.volume_scope import read_volume_scope
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
-from cli.stack.target import can_ask_about_target, confirm_origin, confirm_remote_target
-from cli.stack.teardown import remove_stack, remove_with_dependents
-from cli.stack.variables import with_stored_variables
-from cli.stack.volume_scope import read_volume_scope
 from common.composefile.pre_start import pre_start_job_names
 from common.errors import ShoalError
 

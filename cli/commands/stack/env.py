@@ -21,14 +21,15 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list
 from cli.show.status_area import StatusLines
 from cli.show.units import format_timestamp_age
-from cli.stack.announce import announce_remote_target, announce_target
+from cli.stack.checkout.user import deploying_user
+from cli.stack.checkout.variables import require_stored_variables, stored_values_path
+from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
+from cli.stack.commit.plan_masking import MASK, mask_plan_values, show_values_option
+from cli.stack.commit.request import STACKS_PATH
+from cli.stack.confirm.announce import announce_remote_target, announce_target
 from cli.stack.import_target import find_import_target, is_stored_as_project_variables
-from cli.stack.plan import format_deploy_plan, print_plan_notes
-from cli.stack.plan_masking import MASK, mask_plan_values, show_values_option
-from cli.stack.request import STACKS_PATH, deploying_user
 from cli.stack.selection import select_stack
-from cli.stack.status import warn_about_unreachable_services
-from cli.stack.variables import require_stored_variables, stored_values_path
+from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.names import STACK_LABEL
 from common.compose.variables import (
     DOTENV,

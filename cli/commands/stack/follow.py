@@ -19,7 +19,7 @@ from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
 

@@ -17,8 +17,8 @@ from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list, raw_fields
 from cli.show.tasks import print_tasks
-from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument, stack_name_option
+from cli.stack.confirm.announce import announce_remote_target
 from common.compose.names import STACK_LABEL
 
 if TYPE_CHECKING:

@@ -19,16 +19,16 @@ from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.show.status_area import StatusLines
 from cli.show.style import colorize, should_use_color
-from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_name_option
+from cli.stack.checkout.user import deploying_user
+from cli.stack.checkout.variables import fetch_stored_variables
+from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
+from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
+from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import require_current_project
 from cli.stack.options import project_options
-from cli.stack.plan import format_deploy_plan, print_plan_notes
-from cli.stack.plan_masking import mask_plan_values, show_values_option
-from cli.stack.request import deploying_user
 from cli.stack.selection import select_stack
-from cli.stack.status import warn_about_unreachable_services
-from cli.stack.variables import fetch_stored_variables
+from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.names import STACK_LABEL
 from common.compose.spelling import with_current_key_names
 

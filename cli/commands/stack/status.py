@@ -13,11 +13,11 @@ from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.status_report import StatusReport
 from cli.show.style import should_use_color
-from cli.stack.addresses import service_addresses
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from
 from cli.stack.selection import select_stack
-from cli.stack.status import STATUS_PATH
+from cli.stack.watch.addresses import service_addresses
+from cli.stack.watch.status import STATUS_PATH
 from common.reasons import ErrorCode
 
 if TYPE_CHECKING:

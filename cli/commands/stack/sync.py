@@ -12,10 +12,10 @@ from cli.follow.sync import describe_build_outcome, plan_for_revision, request_p
 from cli.session import CliSession
 from cli.show.revision_source import abbreviate_source, describe_source
 from cli.show.status_area import StatusLines
-from cli.stack.announce import announce_remote_target
 from cli.stack.arguments import stack_argument
-from cli.stack.plan import print_plan_notes
-from cli.stack.status import warn_about_unreachable_services
+from cli.stack.commit.plan import print_plan_notes
+from cli.stack.confirm.announce import announce_remote_target
+from cli.stack.watch.status import warn_about_unreachable_services
 
 
 @click.command(cls=ShoalCommand, usage="[STACK]", examples=["git push && shoal stack sync", "shoal stack sync -d shop"])

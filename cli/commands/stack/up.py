@@ -21,22 +21,26 @@ from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
-from cli.stack.addresses import print_service_addresses
-from cli.stack.attached import EARLY_LOGS_TIMEOUT, find_services_to_stop, shows_logs_early, stop_interrupted_services
-from cli.stack.build_flags import BuildFlags
-from cli.stack.compose_import import (
+from cli.stack.build.flags import BuildFlags
+from cli.stack.build.prepare import build_images_and_deployment
+from cli.stack.checkout.server_env import ServerEnvFiles
+from cli.stack.checkout.source import read_checkout_source
+from cli.stack.checkout.variables import find_variable_sources
+from cli.stack.checks.database_ports import confirm_new_database_ports, warn_about_database_ports
+from cli.stack.checks.deploy_checks import confirm_project_origin, load_and_announce_project
+from cli.stack.commit.compose_import import (
     add_import_steps,
     confirm_import,
     follow_import,
     format_unaccepted_differences,
     has_active_import,
 )
-from cli.stack.database_ports import confirm_new_database_ports, warn_about_database_ports
-from cli.stack.deploy_checks import confirm_project_origin, load_and_announce_project
-from cli.stack.failure_report import format_failure_report
-from cli.stack.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
-from cli.stack.moved_tags import deploy_confirming_moved_tags
-from cli.stack.node import DeployTargetNode
+from cli.stack.commit.moved_tags import deploy_confirming_moved_tags
+from cli.stack.commit.plan import format_deploy_plan, format_variable_sources, print_plan_notes
+from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.prefetch import prefetch_deploy_state
+from cli.stack.down.teardown import remove_stack
 from cli.stack.options import (
     origin_yes_option,
     project_options,
@@ -44,14 +48,6 @@ from cli.stack.options import (
     remove_orphans_option,
     service_options,
 )
-from cli.stack.plan import format_deploy_plan, format_variable_sources, print_plan_notes
-from cli.stack.plan_masking import mask_plan_values, show_values_option
-from cli.stack.prefetch import prefetch_deploy_state
-from cli.stack.prepare import build_images_and_deployment
-from cli.stack.server_env import ServerEnvFiles
-from cli.stack.source import read_checkout_source
-from cli.stack.status import report_release, warn_once_started
-from cli.stack.teardown import remove_stack
 from cli.stack.up_flags import (
     PULL_POLICIES,
     deploy_project,
@@ -61,12 +57,21 @@ from cli.stack.up_flags import (
     stop_after_exit,
 )
 from cli.stack.up_options import UpOptions, parse_import_choice
-from cli.stack.variables import find_variable_sources
+from cli.stack.watch.addresses import print_service_addresses
+from cli.stack.watch.attached import (
+    EARLY_LOGS_TIMEOUT,
+    find_services_to_stop,
+    shows_logs_early,
+    stop_interrupted_services,
+)
+from cli.stack.watch.failure_report import format_failure_report
+from cli.stack.watch.monitor import SHORT_MONITOR_PERIOD, DeployFailed, DeploymentMonitor
+from cli.stack.watch.status import report_release, warn_once_started
 from common.compose.import_choice import IMPORT_PROJECT
 
 if TYPE_CHECKING:
     from cli.develop.session import FileWatchSession
-    from cli.stack.logs import StackLogs
+    from cli.stack.watch.logs import StackLogs
     from common.responses.plans import Plan
 
 
@@ -307,7 +312,7 @@ def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed) -> Non
 
 
 def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
-    from cli.stack.logs import StackLogs  # importing it first would delay the deploy
+    from cli.stack.watch.logs import StackLogs  # importing it first would delay the deploy
 
     return StackLogs(client, deployed.project.name, deployed.started_at)
 
@@ -391,7 +396,7 @@ def plan(
 
 
 def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
-    from cli.stack.image_sources import plan_without_building
+    from cli.stack.build.image_sources import plan_without_building
 
     plan = plan_without_building(node, project, flags)
     warn_about_database_ports(node.client, project)

@@ -12,12 +12,12 @@ from cli.develop.session import create_watch_session
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
-from cli.stack.deploy_checks import confirm_project_origin, load_and_announce_project
-from cli.stack.images import build_project_images
-from cli.stack.node import DeployTargetNode
+from cli.stack.build.images import build_project_images
+from cli.stack.checks.deploy_checks import confirm_project_origin, load_and_announce_project
+from cli.stack.commit.plan import print_plan_notes
+from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.options import project_options, project_options_from, service_options
-from cli.stack.plan import print_plan_notes
-from cli.stack.request import build_deployment, send_deployment
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])

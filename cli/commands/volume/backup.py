@@ -22,7 +22,7 @@ from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.progress import print_progress_messages
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
     from common.responses.backups import BackupSnapshotJson

@@ -11,7 +11,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument, names_argument
 from cli.names.volumes import resolve_volume_name
 from cli.session import CliSession
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="VOLUME [VOLUME...]", examples=["shoal volume ack shop_data"])

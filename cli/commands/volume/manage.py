@@ -26,7 +26,7 @@ from cli.show.node_scope import print_single_node_hint
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm, is_interactive
 from cli.show.units import format_timestamp_age
-from cli.stack.announce import announce_remote_target
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:

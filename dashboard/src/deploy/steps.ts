@@ -87,7 +87,7 @@ export function variableValues(plan: Plan): string[] {
   return values.sort((a, b) => b.length - a.length);
 }
 
-/** Hides the variables' values, including where a command repeats them. cli/stack/plan_masking.py has the same rules. */
+/** Hides the variables' values, including where a command repeats them. cli/stack/commit/plan_masking.py has the same rules. */
 export function maskValues(plan: Plan, stored: readonly string[] = []): Plan {
   const secrets = variableValues(plan);
   const mask = ({ Name, Old = "", New = "" }: FieldChange, value = ""): string => {

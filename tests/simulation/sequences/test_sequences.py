@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli.stack.progress import RevisionConvergence
+from cli.stack.watch.progress import RevisionConvergence
 from manager.loops import updater
 from manager.stacks import builds, partial_deploy, planner, volume_restore
 from manager.state import dependencies, path_files
@@ -290,7 +290,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "clone silently drops variables": (
         "checkouts-agree",
         "other checkouts",
-        ("cli.stack.deploy_checks.confirm_differences", lambda *_, **__: None),
+        ("cli.stack.checks.deploy_checks.confirm_differences", lambda *_, **__: None),
     ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",

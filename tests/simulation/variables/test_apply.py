@@ -123,7 +123,7 @@ def test_apply_starts_no_stopped_service_and_no_skipped_migration(laptop: Checko
 def test_deploy_with_outdated_values_is_rejected(laptop: Checkout) -> None:
     deploy(laptop, WEB)
     laptop.shoal("env set KEY=2 --apply")
-    with patch("cli.stack.variables.require_stored_variables", return_value=StoredVariables({"KEY": "1"})):
+    with patch("cli.stack.checkout.variables.require_stored_variables", return_value=StoredVariables({"KEY": "1"})):
         assert "changed after the project was read (KEY)" in laptop.shoal("up -d", 1)
     assert laptop.environment() == {"KEY": "2"}
 

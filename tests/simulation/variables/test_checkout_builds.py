@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.node import DeployTargetNode
 from common.one_off import ONE_OFF_LABEL
 from manager.api import image_builds
 from tests.simulation.variables.checkout import Checkout

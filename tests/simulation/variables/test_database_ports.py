@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from cli.api.client import DaemonClient
-from cli.stack import database_ports
+from cli.stack.checks import database_ports
 from manager.findings.exposure import find_published_databases
 from tests.simulation.variables.checkout import Checkout
 

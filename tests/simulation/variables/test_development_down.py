@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.node import DeployTargetNode
 from common.model import Volume
 from tests.simulation.variables.checkout import Checkout
 

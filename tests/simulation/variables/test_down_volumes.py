@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from cli.stack import unscoped_teardown
+from cli.stack.down import unscoped_teardown
 from common.model import Volume
 from manager.api import stack_removal, volumes
 from tests.simulation.variables.checkout import Checkout

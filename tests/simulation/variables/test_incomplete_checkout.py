@@ -15,9 +15,9 @@ ROUTE = "services: {api: {x-shoal: {web: 'shop.example.com:80'}}}"
 @pytest.fixture(autouse=True, params=["current", "0.4.0", "0.2.0"])
 def origin_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param != "current":
-        monkeypatch.setattr("cli.stack.request.with_sources", lambda _project, _sections, templates: templates)
+        monkeypatch.setattr("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates)
     if request.param == "0.2.0":
-        monkeypatch.setattr("cli.stack.request.describe_origin", lambda project: project.files.as_origin())
+        monkeypatch.setattr("cli.stack.commit.request.describe_origin", lambda project: project.files.as_origin())
 
 
 def deploy_and_clone(laptop: Checkout, clone: Checkout, tracked: dict[str, str], ignored: dict[str, str]) -> None:

@@ -123,8 +123,8 @@ def test_edit_is_protected_after_other_operations(team: Team) -> None:
 def test_edit_is_protected_after_a_deploy_without_files(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     team.deploy_edit("compose")
     with monkeypatch.context() as dashboard:
-        dashboard.setattr("cli.stack.request.with_sources", lambda _project, _sections, templates: templates)
-        dashboard.setattr("cli.stack.request.describe_origin", lambda _: None)
+        dashboard.setattr("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates)
+        dashboard.setattr("cli.stack.commit.request.describe_origin", lambda _: None)
         team.laptop.shoal(f"{UP} --scale web=2")
     assert "  services.web.environment.KEY\n" in team.clone().shoal(UP, 1)
 
@@ -160,7 +160,7 @@ def test_missing_secret_file_is_an_invalid_project(team: Team) -> None:
 
 @pytest.mark.parametrize(("layout", "code"), [("env_file", 1), ("reference", 1), ("compose", 0)])
 def test_edit_that_an_earlier_release_deployed_is_reported(team: Team, layout: str, code: int) -> None:
-    with patch("cli.stack.request.with_sources", lambda _project, _sections, templates: templates):
+    with patch("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates):
         team.deploy_edit(layout)
     team.repository.git("commit", "--allow-empty", "-m", "later")
     output = team.clone().shoal(UP, code)
@@ -171,7 +171,7 @@ def test_edit_that_an_earlier_release_deployed_is_reported(team: Team, layout: s
 def test_commit_and_shell_replace_values_that_an_earlier_release_deployed(team: Team) -> None:
     team.repository.commit(compose("env_file: .env") | {".env": "KEY=1\nMODE=app:${BUILD}"})
     team.laptop.write({"build.log": ""})
-    with patch("cli.stack.request.with_sources", lambda _project, _sections, templates: templates):
+    with patch("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates):
         team.laptop.shoal(UP)
     team.repository.commit({".env": "KEY=2\nMODE=app:${BUILD}"})
     with patch.dict(os.environ, BUILD="2"):

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cli.stack import image_sources
-from cli.stack.node import DeployTargetNode
+from cli.stack.build import image_sources
+from cli.stack.deployed.node import DeployTargetNode
 from manager.stacks import revisions
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout

@@ -6,8 +6,8 @@ from typing import Any, cast
 import pytest
 
 from cli.api.errors import ApiError
-from cli.stack.backup_notes import find_backup_notes
-from cli.stack.node import DeployTargetNode
+from cli.stack.deployed.backup_notes import find_backup_notes
+from cli.stack.deployed.node import DeployTargetNode
 
 SNAPSHOT = {"Volume": "shop_data", "Time": "2026-05-01T12:00:00.5Z", "Tags": []}
 

@@ -8,8 +8,8 @@ import pytest
 
 from cli.build.dockerfile_scan import scan_dockerfile
 from cli.compose.find import ComposeProjectOptions, load_compose_project
-from cli.stack.build_config import ServiceImageBuild, plan_builds
-from cli.stack.checkout_digest import digest_build_inputs
+from cli.stack.build.checkout_digest import digest_build_inputs
+from cli.stack.build.config import ServiceImageBuild, plan_builds
 
 COMPOSE_FILE = """
 name: shop

@@ -7,7 +7,7 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.compose.find import ComposeProject
-from cli.stack.build_config import ServiceImageBuild, plan_builds
+from cli.stack.build.config import ServiceImageBuild, plan_builds
 from common.composefile.load import load_compose
 
 

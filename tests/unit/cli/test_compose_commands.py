@@ -16,8 +16,8 @@ from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.main import run_command_line
 from cli.show.status_area import StatusLines
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE, should_use_color
-from cli.stack import teardown
-from cli.stack.build_config import plan_builds
+from cli.stack.build.config import plan_builds
+from cli.stack.down import teardown
 from cli.stack.up_flags import override_pull_policy
 from common.compose.names import STACK_LABEL
 from tests.unit.cli.fake import FakeDaemon, chunked_response, fake_daemon, json_response
@@ -94,7 +94,7 @@ def test_up_does_not_import_the_model() -> None:
 
 def test_down_does_not_import_the_code_that_deploys() -> None:
     """It would take a fifth of the command's startup time."""
-    program = "import sys, cli.commands.stack.down; sys.exit('cli.stack.request' in sys.modules)"
+    program = "import sys, cli.commands.stack.down; sys.exit('cli.stack.commit.request' in sys.modules)"
     subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
 
 

@@ -12,7 +12,7 @@ import pytest
 from cli.api.errors import CliError
 from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 from cli.main import run_command_line
-from cli.stack import differences, target
+from cli.stack.confirm import differences, target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from common.projectfiles.deployed import DeployedPaths
 from common.protocol.project_files_api import FIND_DIRECTORIES_PATH

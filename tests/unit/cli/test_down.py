@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from cli.main import run_command_line
-from cli.stack.teardown import CONTAINER_REMOVAL_TIMEOUT, remove_stack
+from cli.stack.down.teardown import CONTAINER_REMOVAL_TIMEOUT, remove_stack
 from common.compose.names import SERVICE_ID_LABEL
 from tests.unit.cli.fake import fake_daemon, json_response
 

@@ -10,10 +10,10 @@ import pytest
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.show.status_area import StatusLines
-from cli.stack import monitor
-from cli.stack.failure_report import format_failure_report
-from cli.stack.logs import StackLogs
-from cli.stack.monitor import DeployFailed, DeploymentMonitor
+from cli.stack.watch import monitor
+from cli.stack.watch.failure_report import format_failure_report
+from cli.stack.watch.logs import StackLogs
+from cli.stack.watch.monitor import DeployFailed, DeploymentMonitor
 from common.compose.names import STACK_LABEL
 from common.text.update_failure import format_update_failure
 from tests.unit.cli.fake import chunked_response, fake_daemon, frame, json_response

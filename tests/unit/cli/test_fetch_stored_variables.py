@@ -3,7 +3,7 @@
 import pytest
 
 from cli.api.errors import ApiError
-from cli.stack.variables import fetch_stored_variables
+from cli.stack.checkout.variables import fetch_stored_variables
 
 
 class FailingClient:

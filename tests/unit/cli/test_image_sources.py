@@ -11,9 +11,9 @@ import pytest
 from cli.api.errors import ApiError, CliError
 from cli.compose.find import ComposeProject
 from cli.show.status_area import StatusLines
-from cli.stack import image_sources, images
-from cli.stack.build_flags import BuildFlags
-from cli.stack.build_inputs import BuildInputs, ContextScope
+from cli.stack.build import image_sources, images
+from cli.stack.build.flags import BuildFlags
+from cli.stack.build.inputs import BuildInputs, ContextScope
 from common.composefile.load import MergedComposeFiles
 
 PUBLISHED = "example.com/app:1"

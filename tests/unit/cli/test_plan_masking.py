@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cli.main import run_command_line
-from cli.stack.plan_masking import mask_plan_values
+from cli.stack.commit.plan_masking import mask_plan_values
 from common.compose.errors import ComposeError
 from common.composefile.commands import split_command
 from tests.unit.cli.fake import fake_daemon, json_response

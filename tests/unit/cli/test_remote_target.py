@@ -13,7 +13,7 @@ from cli.api.node_info import is_development_node
 from cli.commands.compose import containers
 from cli.commands.stack import down
 from cli.main import run_command_line
-from cli.stack import target
+from cli.stack.confirm import target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from tests.harness.daemon import REPO
 from tests.unit.cli.fake import fake_daemon, json_response

@@ -10,8 +10,8 @@ from cli.api.errors import CliError
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.copy.paths import CopyDestination
 from cli.copy.unpack import extract_tar
-from cli.stack.run_files import CopiedPath
-from cli.stack.run_mounts import RunMounts
+from cli.stack.run.files import CopiedPath
+from cli.stack.run.mounts import RunMounts
 
 COMPOSE = """
 name: shop

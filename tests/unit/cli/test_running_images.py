@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from cli.compose.find import ComposeProject
-from cli.stack import running_images
+from cli.stack.build import running_images
 from common.composefile.load import MergedComposeFiles
 
 APP = "r:5000/app:latest"

@@ -8,7 +8,7 @@ import pytest
 
 from cli.api.errors import CliError
 from cli.compose.find import ComposeProjectOptions, ProjectLoader
-from cli.stack.server_env import ServerEnvFiles
+from cli.stack.checkout.server_env import ServerEnvFiles
 from common.compose.variables import StoredVariables
 from common.composefile.env_files import resolve_environment
 from tests.harness.git_repository import GitRepository

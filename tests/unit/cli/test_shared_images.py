@@ -9,8 +9,8 @@ import pytest
 from cli.compose.find import ComposeProject
 from cli.develop import session
 from cli.show.status_area import StatusLines
-from cli.stack import images
-from cli.stack.request import build_deployment
+from cli.stack.build import images
+from cli.stack.commit.request import build_deployment
 from common.composefile.load import MergedComposeFiles
 
 NODE: Any = SimpleNamespace(

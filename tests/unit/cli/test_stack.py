@@ -14,12 +14,13 @@ from cli.api.errors import CliError
 from cli.compose.find import ComposeProject, ComposeProjectOptions, load_compose_project
 from cli.service.health import ServiceHealth
 from cli.show.status_area import StatusLines
-from cli.stack import images, monitor
-from cli.stack.addresses import print_service_addresses, service_addresses
-from cli.stack.monitor import DeploymentMonitor
-from cli.stack.node import DeployTargetNode
-from cli.stack.plan import format_deploy_plan
-from cli.stack.request import build_deployment, send_deployment
+from cli.stack.build import images
+from cli.stack.commit.plan import format_deploy_plan
+from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.watch import monitor
+from cli.stack.watch.addresses import print_service_addresses, service_addresses
+from cli.stack.watch.monitor import DeploymentMonitor
 from common.composefile.dotenv import read_dotenv
 from common.composefile.load import MergedComposeFiles
 from common.errors import InvalidArgument

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from cli.api.errors import ApiError
-from cli.stack.changes import StackWatch
+from cli.stack.watch.changes import StackWatch
 
 FOREVER = 3600.0  # seconds
 

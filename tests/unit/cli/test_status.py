@@ -11,7 +11,7 @@ import pytest
 from cli.api.errors import ApiError, CliError
 from cli.main import run_command_line
 from cli.show.status_report import StatusReport
-from cli.stack.status import STATUS_PATH, warn_until_disconnected
+from cli.stack.watch.status import STATUS_PATH, warn_until_disconnected
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, display_service_name, service_key_labels
 from tests.unit.cli.fake import fake_daemon, json_response
@@ -136,7 +136,7 @@ def test_error_means_not_working_only_if_a_service_fails(service_level: str, sum
 def test_foreground_reports_each_failure_once_despite_api_errors(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("cli.stack.status.FOREGROUND_POLL_INTERVAL", 0)
+    monkeypatch.setattr("cli.stack.watch.status.FOREGROUND_POLL_INTERVAL", 0)
     failing = {"Problems": [{"Subject": "shop_web", "Check": "requests", "Text": "requests fail", "Remedy": ""}]}
     responses = [{"Problems": []}, ApiError(503, "no leader"), failing, failing, CliError("disconnected")]
     warn_until_disconnected(Mock(clock=time, get=Mock(side_effect=responses)), "shop", ())

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from cli.api.errors import CliError
-from cli.stack.build_config import plan_builds
+from cli.stack.build.config import plan_builds
 from common.compose.errors import ComposeError
 from common.compose.project import translate_project
 from common.composefile.contents import read_secrets_and_configs

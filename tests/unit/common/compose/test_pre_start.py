@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from cli.api.errors import CliError
-from cli.stack.shared_images import find_image_building_services
+from cli.stack.checkout.shared_images import find_image_building_services
 from common.compose.project import TranslatedProject, translate_project
 from common.composefile.load import read_service_names
 from common.composefile.normalize import normalize_project

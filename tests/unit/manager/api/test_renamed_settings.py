@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from cli.stack.plan import format_deploy_plan
+from cli.stack.commit.plan import format_deploy_plan
 from common.model import Service, Stack, Task
 from tests.unit.manager.api.api import Api
 

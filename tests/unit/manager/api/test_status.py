@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.show.status_report import StatusReport
-from cli.stack.status import _format_warnings
+from cli.stack.watch.status import _format_warnings
 from common.auth.caller import Caller
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import (

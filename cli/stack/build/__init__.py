@@ -1,0 +1,1 @@
+"""Chooses the services' images, and builds those whose inputs have changed."""

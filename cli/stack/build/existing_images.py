@@ -1,0 +1,98 @@
+"""Chooses the images for `compose run` and `compose create`, which build only what has no image.
+
+A service gets this checkout's build (records.py), or else the image that it was deployed with.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import NamedTuple
+
+from cli.compose.find import ComposeProject
+from cli.escape import echo, escape_control_chars
+from cli.show.status_area import StatusLines
+from cli.stack.build.config import plan_builds
+from cli.stack.build.flags import BuildFlags
+from cli.stack.build.image_sources import without_published_builds
+from cli.stack.build.images import build_project_images, find_tagged_build, target_image_name
+from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.records import BuildRecords, record_builds
+from cli.stack.build.running_images import fetch_running_images
+from cli.stack.checkout.shared_images import (
+    built_image_name,
+    find_image_building_services,
+    find_required_builders,
+    normalize_image_name,
+)
+from cli.stack.deployed.deployed_images import Image, fetch_revisions, read_deployed_image
+from cli.stack.deployed.node import DeployTargetNode
+
+
+class ChosenImages(NamedTuple):
+    """Holds the image of each service that runs a built one. `own` has the builds of this checkout, by the service with `build`."""
+
+    images: dict[str, Image]
+    own: dict[str, Image]
+
+
+def find_or_build_images(node: DeployTargetNode, project: ComposeProject, *, rebuild: bool) -> ChosenImages:
+    """Return the images of the selected services. Build those that are missing, or all with `rebuild`. Raises CliError."""
+    lines = StatusLines(project.only or project.compose["services"])
+    project = without_published_builds(node, project, lines, BuildFlags(build=rebuild, no_build=not rebuild))
+    builds = plan_builds(project)
+    inputs = BuildInputs(project, builds)
+
+    chosen = ChosenImages({}, {})
+    if builds and not rebuild:
+        chosen = _ExistingImages(node, project, inputs).choose([*builds])
+    if all(name in chosen.images for name in find_required_builders(project)):
+        return chosen
+
+    inputs.confirm_unfetched(builds.keys() - chosen.images.keys(), prompt=not project.is_confirmed)
+    images = build_project_images(node, project, lines, inputs, chosen.images)
+    new = {name: image for name, image in images.items() if name not in chosen.images}
+    record_builds(node, project, inputs, new)
+    return ChosenImages(images, chosen.own | new)
+
+
+class _ExistingImages:
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, inputs: BuildInputs) -> None:
+        self._node = node
+        self._project = project
+        self._revisions = fetch_revisions(node.client, project.name)
+        self._records = BuildRecords(node, project, inputs, self._revisions)
+
+    def choose(self, builders: list[str]) -> ChosenImages:
+        own = {name: image for name in builders if (image := self._find_own(name))}
+        images = {**own}
+        builder_by_service = {name: name for name in builders} | find_image_building_services(self._project)
+        for name, builder in builder_by_service.items():
+            if builder not in own and (image := self._find_deployed(name, builder)):
+                images[name] = image
+        return ChosenImages(images, own)
+
+    def _find_own(self, name: str) -> Image | None:
+        builds = self._records.find(name)
+        if builds is None:
+            return find_tagged_build(self._node, target_image_name(self._node, self._project, name))
+        if builds.is_latest_foreign and not builds.own:
+            note = (
+                f"{name}: ignoring an image that another checkout has built; pass --build to run this checkout's code"
+            )
+            echo(escape_control_chars(note), err=True)
+        return builds.own
+
+    def _find_deployed(self, name: str, builder: str) -> Image | None:
+        """Return the service's running image or, if the file names another tag, the last one that was deployed under that."""
+        target = target_image_name(self._node, self._project, builder)
+        running, digest = self._running.get(name, ("", ""))
+        for image in (target, built_image_name(self._project, builder)):
+            if normalize_image_name(image) == running:
+                return image, digest
+
+        history = (read_deployed_image(revision, name) for revision in reversed(self._revisions))
+        return next((each.pin for each in history if each.name == target), None)
+
+    @cached_property
+    def _running(self) -> dict[str, Image]:
+        return dict(fetch_running_images(self._node.client, self._project))

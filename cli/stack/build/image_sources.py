@@ -1,0 +1,357 @@
+"""Decides for each service with `build` whether a deploy builds its image or runs the published one that `image` names.
+
+As in Compose, an image that exists is used instead of built. Unlike Compose, a deploy also picks up changed code without --build:
+once the cluster has built an image, or its code has changed (code_digest.py), the service runs a built image. `plan` and `up` both use
+`_ImageSelection.states` to decide whether that image is up to date.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor, wait
+from enum import Enum, auto
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.compose.find import ComposeProject
+from cli.escape import echo, escape_control_chars
+from cli.image_digest import resolve_image_digest
+from cli.show.status_area import StatusLines
+from cli.stack.build.code_digest import matches_code, record_code
+from cli.stack.build.code_history import compare_code_with_commit
+from cli.stack.build.config import plan_builds
+from cli.stack.build.flags import BuildFlags
+from cli.stack.build.images import (
+    build_project_images,
+    find_built_images,
+    find_latest_build,
+    find_latest_builds,
+    has_built_image,
+    has_local_image,
+    target_image_name,
+)
+from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.records import BuildRecords
+from cli.stack.checkout.shared_images import normalize_image_name
+from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.confirm.differences import CheckoutDifference, confirm_differences
+from cli.stack.deployed.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
+from cli.stack.deployed.node import DeployTargetNode
+from common.compose.images import UNBUILT_DIGEST, code_input_key
+from common.notation.references import split_image_reference
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
+    from common.responses.stacks import RevisionJson
+
+_LOCAL_POLICIES = ("never", "missing", "if_not_present")
+_MAX_CONCURRENT_LOOKUPS = 8  # by default, sshd allows 10 sessions on a shared login
+_QUIET_PERIOD = 2.0  # seconds before a slow lookup is reported
+
+
+class ProjectImages(NamedTuple):
+    """Holds (image, digest) for the services that run a built image, and the `BuildInputs` of the deployment."""
+
+    built: dict[str, tuple[str, str]]
+    build_inputs: dict[str, str]
+
+
+class _Source(Enum):
+    BUILD = auto()
+    EXISTING = auto()
+    REGISTRY_OR_BUILD = auto()  # depends on whether the registry has the image
+
+
+class _ImageState(Enum):
+    UNCHANGED = auto()  # the deployed image is kept without a build
+    UNKNOWN = auto()  # only a build can show whether the image changes
+    CHANGED = auto()
+
+
+def prepare_project_images(
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
+) -> ProjectImages:
+    """Build or find the images of the services that do not use a published one. Raises CliError."""
+    selection = _ImageSelection(node, project, flags, lines)
+    remaining = selection.project_without_published_builds()
+    if flags.no_build:
+        return ProjectImages(selection.find_prebuilt_images(), {})
+
+    unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
+    if unfetched := selection.describe_unfetched():
+        lines.finish()
+        confirm_differences([*map(CheckoutDifference, unfetched)], prompt=not project.is_confirmed)
+    built = build_project_images(node, remaining, lines, selection.inputs, unchanged)
+    lines.finish()
+
+    inputs = {name: selection.record_inputs(name) for name in selection.builds}
+    inputs |= {code_input_key(name): record_code(project, selection.builds, name) for name in selection.published}
+    return ProjectImages(built, inputs)
+
+
+def without_published_builds(
+    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
+) -> ComposeProject:
+    """Return the project without the `build` of the services that run a published image."""
+    return _ImageSelection(node, project, flags, lines).project_without_published_builds()
+
+
+def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
+    """Return the project's plan without building. An image counts as changed if its build inputs have. Raises CliError."""
+    selection = _ImageSelection(node, project, flags, StatusLines(()))
+    if flags.no_build:
+        built = selection.find_prebuilt_images()
+        return _request_plan(node, project, built, flags)
+
+    expected = {name: selection.predict_image(name) for name in selection.states}
+    repeated = selection.predict_repeated_builds()
+    plan = _request_plan(node, project, expected | repeated, flags)
+    for step in plan["Steps"]:
+        for field in (*step.get("Fields", ()), *step.get("Shown", ())):
+            if UNBUILT_DIGEST in (value := field.get("New", "")):
+                field["New"] = value.replace(f"@{UNBUILT_DIGEST}", " (to be built)")
+
+    if unfetched := selection.describe_unfetched():
+        plan["Notes"] = [*(plan.get("Notes") or ()), *unfetched]
+    if unknown := [*selection.find_services(_ImageState.UNKNOWN), *repeated]:
+        note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
+        plan["Notes"] = [*(plan.get("Notes") or ()), note]
+    return plan
+
+
+def _request_plan(
+    node: DeployTargetNode, project: ComposeProject, built: Mapping[str, tuple[str, str]], flags: BuildFlags
+) -> Plan:
+    body = build_deployment(node, project, built)
+    if flags.pull == "never":  # an empty pin skips the lookup, so a file can be checked before its images are loaded
+        body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
+    return send_deployment(node, project, body, dry_run=True)
+
+
+class _ImageSelection:
+    """Determines which of the selected services with `build` run a published image, and which need a build."""
+
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, flags: BuildFlags, lines: StatusLines) -> None:
+        self._node = node
+        self._project = project
+        self._flags = flags
+        self.builds = plan_builds(project)
+        self.inputs = BuildInputs(project, self.builds)
+
+        sources = {name: self._choose_source(name) for name in self.builds}
+        services = project.compose["services"]
+        lookups = {name: str(services[name]["image"]) for name in sources if sources[name] is _Source.REGISTRY_OR_BUILD}
+        found = _find_published(node.client, lookups, lines)
+        self.published = [name for name in sources if sources[name] is _Source.EXISTING or name in found]
+
+    @cached_property
+    def states(self) -> dict[str, _ImageState]:
+        """The state of each image that the cluster builds, by service."""
+        names = [name for name in self.builds if name not in self.published]
+        states = {name: self._compare_inputs(name) for name in names}
+
+        candidates = [name for name in names if states[name] is _ImageState.UNCHANGED]
+        for name in self._find_replaced_builds(candidates):
+            states[name] = _ImageState.CHANGED
+
+        for name in names:  # dependencies come first
+            bases = self.builds[name].services_used_as_contexts.values()
+            has_rebuilt_base = any(states[base] is not _ImageState.UNCHANGED for base in bases if base in states)
+            if has_rebuilt_base and states[name] is _ImageState.UNCHANGED:
+                states[name] = _ImageState.UNKNOWN
+        return states
+
+    def describe_unfetched(self) -> list[str]:
+        return self.inputs.describe_unfetched(
+            name for name, state in self.states.items() if state is not _ImageState.UNCHANGED
+        )
+
+    def find_services(self, state: _ImageState) -> list[str]:
+        return [name for name in self.states if self.states[name] is state]
+
+    def record_inputs(self, name: str) -> str:
+        """Return the service's `BuildInputs` in the deployment. Call it after the builds."""
+        if self.states.get(name) is _ImageState.UNCHANGED:
+            return self._find_deployed(name).build_inputs
+        return self.inputs.create_record(name)
+
+    def project_without_published_builds(self) -> ComposeProject:
+        return _without_builds(self._project, self.published)
+
+    def find_prebuilt_images(self) -> dict[str, tuple[str, str]]:
+        """Return the images for --no-build. Raises CliError if one was never built."""
+        latest = find_built_images(self._node, self.project_without_published_builds())
+        return {name: self._avoid_foreign_build(name, image) for name, image in latest.items()}
+
+    def _avoid_foreign_build(self, name: str, latest: tuple[str, str]) -> tuple[str, str]:
+        builds = self._records.find(name)
+        if builds is None or not builds.is_latest_foreign:
+            return latest
+        if builds.own:
+            return builds.own
+        deployed = self._find_deployed(name)
+        if deployed.name == latest[0] and self._records.has_deployed_inputs(name):
+            return deployed.pin
+
+        # A pipeline's deploy job can lack the generated files that its build job had.
+        warning = (
+            f"WARNING: {name} gets an image that another checkout has built from other files, because of --no-build"
+        )
+        echo(escape_control_chars(warning), err=True)
+        return latest
+
+    def predict_image(self, name: str) -> tuple[str, str]:
+        """Return the (image, digest) that a build would produce, as far as that is known."""
+        if self.states[name] is _ImageState.CHANGED:
+            return target_image_name(self._node, self._project, name), UNBUILT_DIGEST
+        return self._find_deployed(name).pin
+
+    def predict_repeated_builds(self) -> dict[str, tuple[str, str]]:
+        """Return the (image, digest) of each pending build whose inputs were deployed before, which the build cache reproduces.
+
+        After a failed release or a rollback, a service can still run that image, and then does not restart.
+        """
+        images = {name: self._find_cached_image(name) for name in self.find_services(_ImageState.CHANGED)}
+        return {name: image for name, image in images.items() if image}
+
+    def _find_cached_image(self, name: str) -> tuple[str, str] | None:
+        target = target_image_name(self._node, self._project, name)
+        history = [read_deployed_image(revision, name) for revision in self._revisions]
+        builds = [each for each in history if self._is_build_of(each, target)]
+        recorded = [each for each in builds if each.build_inputs]
+        candidates = [each.pin for each in recorded if self.inputs.matches(name, each.build_inputs)]
+        if not candidates:
+            return None
+
+        latest = find_latest_build(self._node, target)
+        if latest not in [each.pin for each in builds]:
+            return None  # it was deleted, or `shoal compose build` has replaced it
+        return latest if latest in candidates else candidates[-1]
+
+    def _compare_inputs(self, name: str) -> _ImageState:
+        target = target_image_name(self._node, self._project, name)
+        deployed = self._find_deployed(name)
+        if not self._is_build_of(deployed, target) or self._have_inputs_changed(name):
+            return _ImageState.CHANGED
+
+        policy = self._flags.pull or self._project.compose["services"][name].get("pull_policy")
+        if self._flags.build or policy == "build" or not self.inputs.determines_image(name, deployed.build_inputs):
+            return _ImageState.UNKNOWN
+        return _ImageState.UNCHANGED
+
+    def _find_replaced_builds(self, names: Collection[str]) -> Iterator[str]:
+        """Yield the services whose deployed image was deleted, or was replaced by this checkout's `shoal compose build`."""
+        targets = {name: target_image_name(self._node, self._project, name) for name in names}
+        latest = find_latest_builds(self._node, targets.values())
+        for name, target in targets.items():
+            if latest[target] != self._find_deployed(name).pin and not self._has_only_foreign_build(name):
+                yield name
+
+    def _has_only_foreign_build(self, name: str) -> bool:
+        """Return whether another checkout has moved the tag away from a deployed image that still exists."""
+        builds = self._records.find(name)
+        deployed = self._find_deployed(name).pin
+        if builds is None or not builds.is_latest_foreign or builds.own not in (None, deployed):
+            return False
+        return has_built_image(self._node, "@".join(deployed))
+
+    def _is_build_of(self, deployed: DeployedImage, target: str) -> bool:
+        if self._node.registry:
+            return deployed.name == target and bool(deployed.digest)
+        return split_image_reference(deployed.name)[0] == split_image_reference(target)[0]  # its tag is its ID
+
+    def _choose_source(self, name: str) -> _Source:
+        service = self._project.compose["services"][name]
+        image = str(service.get("image") or "")
+        policy = self._flags.pull or str(service.get("pull_policy") or "")
+        if not image or self._flags.build or (policy == "build" and not self._flags.no_build):
+            return _Source.BUILD
+        target = target_image_name(self._node, self._project, name)
+        if self._node.registry and normalize_image_name(image) == normalize_image_name(target):
+            return _Source.BUILD  # only a build publishes this name
+
+        always_pulls = policy not in ("", "build", *_LOCAL_POLICIES)
+        deployed = self._find_deployed(name)
+        if deployed.name == image:
+            return self._choose_for_deployed_image(name, target, always_pulls=always_pulls)
+        if not always_pulls and (self._is_build_of(deployed, target) or has_built_image(self._node, target)):
+            return _Source.BUILD
+        return self._choose_for_new_image(image, policy)
+
+    def _choose_for_deployed_image(self, name: str, target: str, *, always_pulls: bool) -> _Source:
+        """Decide for a service that already runs its published image."""
+        if always_pulls or not self._have_inputs_changed(name):
+            return _Source.EXISTING
+        if self._flags.no_build and not has_built_image(self._node, target):
+            return _Source.EXISTING
+        return _Source.BUILD if self._has_code_changed(name) else _Source.EXISTING
+
+    def _choose_for_new_image(self, image: str, policy: str) -> _Source:
+        # By default, a copy on one of several nodes is not enough.
+        accepts_local = self._node.is_only_node or self._flags.no_build or policy in _LOCAL_POLICIES
+        if accepts_local and has_local_image(self._node, image):
+            return _Source.EXISTING
+        return _Source.BUILD if policy == "never" else _Source.REGISTRY_OR_BUILD
+
+    def _has_code_changed(self, name: str) -> bool:
+        """Return whether the changed inputs include code. Raises CliError if that is unknown."""
+        deployed = self._find_deployed(name)
+        if deployed.code:
+            return not matches_code(self._project, self.builds, name, deployed.code)
+
+        # Releases up to 0.4.0 recorded only the inputs, which include every unused file if a path has a variable.
+        build = self.builds[name]
+        has_changed = compare_code_with_commit(self._project, build, name, deployed.clean_commit)
+        if has_changed is not None:
+            return has_changed
+        if build.scan_dockerfile() != build.scan_dockerfile(expands_paths=True):
+            return False
+        raise CliError(
+            f"service {name} runs the published image {deployed.name}, and its last deploy did not record enough to "
+            f"distinguish changed code from changed settings: run `shoal up --build {name}` to build it, or "
+            f"`shoal up --pull always {name}` to pull that tag, or set its pull_policy to build or always"
+        )
+
+    def _have_inputs_changed(self, name: str) -> bool:
+        recorded = self._find_deployed(name).build_inputs
+        return bool(recorded) and not self.inputs.matches(name, recorded)
+
+    def _find_deployed(self, name: str) -> DeployedImage:
+        return read_deployed_image(self._revisions[-1], name) if self._revisions else DeployedImage()
+
+    @cached_property
+    def _records(self) -> BuildRecords:
+        return BuildRecords(self._node, self._project, self.inputs, self._revisions)
+
+    @cached_property
+    def _revisions(self) -> list[RevisionJson]:
+        return fetch_revisions(self._node.client, self._project.name)
+
+
+def _find_published(client: DaemonClient, images: Mapping[str, str], lines: StatusLines) -> set[str]:
+    """Return the services whose image is in its registry. `images` maps service names to images. Raises ConnectError.
+
+    The lookups run concurrently, because each takes until its timeout if the registry is unreachable.
+    """
+    names = [*dict.fromkeys(images.values())]
+    pool = ThreadPoolExecutor(_MAX_CONCURRENT_LOOKUPS)
+    try:
+        lookups = {image: pool.submit(resolve_image_digest, client, image) for image in names}
+        _, slow = wait(lookups.values(), _QUIET_PERIOD)
+        if slow:
+            waiting = ", ".join(image for image in names if lookups[image] in slow)
+            lines.print_above(
+                f"Waiting for the registry to report whether these images exist: {waiting}. Pass --build to skip this check."
+            )
+        return {service for service, image in images.items() if lookups[image].result()}
+    finally:
+        pool.shutdown(wait=False, cancel_futures=True)
+
+
+def _without_builds(project: ComposeProject, names: Collection[str]) -> ComposeProject:
+    services = dict(project.compose["services"])
+    for name in names:
+        services[name] = {key: value for key, value in services[name].items() if key != "build"}
+    return project._replace(compose=project.compose.with_services(services))

@@ -1,0 +1,335 @@
+"""Builds the images of services with `build`, and pushes them to the cluster's registry so that every node can pull them."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from cli.api.client import MAX_PREFETCHED, DaemonClient
+from cli.api.errors import ApiError, BuildError, CliError, ConnectError
+from cli.api.urls import image_api_path as image_path
+from cli.build.directory import DockerfileNotFound
+from cli.build.request import ContextUpload, stream_build
+from cli.compose.find import ComposeProject
+from cli.credentials import encode_auth_header
+from cli.image_digest import distribution_api_path, resolve_image_digest
+from cli.show.build import BuildDisplay, BuildStepProgress
+from cli.show.progress import format_progress_bar
+from cli.show.status_area import StatusLines
+from cli.stack.build.config import ServiceImageBuild, plan_builds
+from cli.stack.build.inputs import BuildInputs, ContextScope
+from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, find_required_builders
+from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.deployed.node import DeployTargetNode
+from common.compose.errors import ComposeError
+from common.compose.images import UNBUILT_DIGEST
+from common.compose.names import is_stack_repository
+from common.notation.references import split_image_reference
+from common.protocol.content_transfer import batch_chunks
+from common.reasons import ErrorCode
+from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
+
+EXIT_BUILD_FAILED = 17  # same code as Docker Compose
+
+
+def build_project_images(
+    node: DeployTargetNode,
+    project: ComposeProject,
+    lines: StatusLines,
+    inputs: BuildInputs | None = None,
+    unchanged: Mapping[str, tuple[str, str]] | None = None,
+) -> dict[str, tuple[str, str]]:
+    """Build and push the project's images, except the `unchanged` ones, and return (image, digest) by service.
+
+    The digest is "" if the image is not pushed, which happens only on a single node. Raises CliError before building anything if the
+    managers reject the compose file.
+    """
+    builds = plan_builds(project)
+    results = dict(unchanged or {})
+    pending = {name: build for name, build in builds.items() if name not in results}
+    if builds:
+        _check_distributable(node, builds)
+    if not pending:
+        return results
+
+    images = {name: str(service.get("image") or "") for name, service in project.compose["services"].items()}
+    shared = find_image_building_services(project)
+    # With a pin, the daemon skips the registry.
+    unbuilt = {name: (image, "") for name, image in images.items() if name not in shared}
+    unbuilt |= {name: (target_image_name(node, project, name), UNBUILT_DIGEST) for name in builds}
+    send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
+
+    images |= {name: _pin_image(*result) for name, result in results.items()}
+    builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images)
+    for name, build in pending.items():
+        results[name] = builder.build_and_publish(name, build)
+    lines.finish()
+    return results
+
+
+@dataclass(eq=False)
+class _ProjectBuilder:
+    """Builds services in dependency order. `images` holds the name by which other builds refer to each service's image."""
+
+    node: DeployTargetNode
+    project: ComposeProject
+    lines: StatusLines
+    inputs: BuildInputs
+    images: dict[str, str]
+
+    def __post_init__(self) -> None:
+        self._built: list[tuple[ServiceImageBuild, str, str]] = []  # each distinct build, its image ID and service
+        self._published: dict[tuple[str, str], tuple[str, str]] = {}  # by image name and ID
+
+    def build_and_publish(self, name: str, build: ServiceImageBuild) -> tuple[str, str]:
+        image = target_image_name(self.node, self.project, name)
+        id = self._build_once(name, build.with_context_images(self.images), image)
+        if (image, id) not in self._published:
+            self._published[image, id] = self._publish(name, image, id)
+        result = self._published[image, id]
+
+        # The deploy role cannot refer to an image by its ID.
+        self.images[name] = _pin_image(*result) if self.node.confines_images else id
+        self.lines.set_status(name, f"{'pushed' if self.node.registry else 'built'} {image}")
+        return result
+
+    def _publish(self, name: str, image: str, id: str) -> tuple[str, str]:
+        if self.node.registry:
+            return _push_image(self.node.client, image, name, self.lines)
+        return _tag_with_image_id(self.node.client, image, id)
+
+    def _build_once(self, name: str, build: ServiceImageBuild, image: str) -> str:
+        """Return the image's ID. Services may share one `build`."""
+        for other, id, first in self._built:
+            if other == build:
+                _tag_image(self.node.client, self.images[first], image)
+                self.inputs.uploaded_scopes[name] = self.inputs.uploaded_scopes.get(first)
+                return id
+
+        with _reporting_build_errors(self.project, name):
+            try:
+                id = self._build(name, build, image, ContextScope.USED)
+            except (ApiError, BuildError) as error:
+                if error.code != ErrorCode.WHOLE_CONTEXT_NEEDED:
+                    raise
+                id = self._build(name, build, image, ContextScope.WHOLE)
+        self._built.append((build, id, name))
+        return id
+
+    def _build(self, name: str, build: ServiceImageBuild, image: str, scope: ContextScope) -> str:
+        display = _OneLineBuildDisplay(self.lines, name)
+        upload = None
+        if tree := self.inputs.scan(name, scope):
+            cache_image = "" if build.query.get("nocache") else self._find_cache_image(image)
+            tree_name = f"{scope} context of {name}"
+            stages = name if self.node.has_other_managers else ""
+            upload = ContextUpload(tree, tree_name, self.project.name, cache_image, display.show_upload, stages)
+
+        id = _build_image(self.node.client, build, image, display, upload)
+        if upload and upload.was_used:
+            self.inputs.uploaded_scopes[name] = scope
+        return id
+
+    def _find_cache_image(self, image: str) -> str:
+        """Return the latest build in the cluster's registry, which another manager may have made, or ""."""
+        latest = find_latest_build(self.node, image) if self.node.registry else None
+        return _pin_image(*latest) if latest else ""
+
+
+def _pin_image(image: str, digest: str) -> str:
+    return f"{split_image_reference(image)[0]}@{digest}" if digest else image
+
+
+def find_built_images(node: DeployTargetNode, project: ComposeProject) -> dict[str, tuple[str, str]]:
+    """Return (image, digest) by service from earlier builds. Raises CliError if an image was never built."""
+    if not (builds := plan_builds(project)):
+        return {}
+    _check_distributable(node, builds)
+    results = {}
+    for name in find_required_builders(project):
+        image = target_image_name(node, project, name)
+        if (result := find_tagged_build(node, image)) is None:
+            published = project.compose["services"][name].get("image")
+            lookup = f", and {published} was not found" if published else ""
+            raise CliError(
+                f"service {name} has no image: {image} has not been built{lookup}. Run again without --no-build",
+                EXIT_BUILD_FAILED,
+            )
+        results[name] = result
+    return results
+
+
+def find_tagged_build(node: DeployTargetNode, image: str) -> tuple[str, str] | None:
+    """Act like `find_latest_build`, and make sure that tasks can find the image under the returned name."""
+    result = find_latest_build(node, image)
+    if result and not node.registry:
+        _tag_image(node.client, image, result[0])
+    return result
+
+
+def has_built_image(node: DeployTargetNode, image: str) -> bool:
+    """Return whether the cluster has an image under this target name."""
+    if node.registry:
+        return bool(resolve_image_digest(node.client, image))
+    return has_local_image(node, image)
+
+
+def has_local_image(node: DeployTargetNode, image: str) -> bool:
+    try:
+        node.client.get(image_path(image, "json"))
+    except ApiError:  # not found, or a deploy user, who cannot inspect images
+        return False
+    return True
+
+
+def _check_distributable(node: DeployTargetNode, builds: Collection[str]) -> None:
+    """Raise CliError if other nodes could not pull the images."""
+    if not node.registry and not node.is_only_node:
+        raise CliError(
+            f"cannot distribute the image of service {next(iter(builds))} to other nodes because the registry is "
+            "disabled on this node: start the daemon with --registry localhost:5000",
+            EXIT_BUILD_FAILED,
+        )
+
+
+def find_latest_builds(node: DeployTargetNode, images: Iterable[str]) -> dict[str, tuple[str, str] | None]:
+    """Call `find_latest_build` for each target name, with overlapping requests."""
+    names = sorted(set(images))
+    builds = {}
+    for start in range(0, len(names), MAX_PREFETCHED):
+        batch = names[start : start + MAX_PREFETCHED]
+        with node.client.prefetch(map(distribution_api_path, batch) if node.registry else ()):
+            builds.update({image: find_latest_build(node, image) for image in batch})
+    return builds
+
+
+def find_latest_build(node: DeployTargetNode, image: str) -> tuple[str, str] | None:
+    """Return the (image, digest) that was last built under this target name, if the cluster still has it."""
+    if node.registry:
+        digest = resolve_image_digest(node.client, image).get("Digest")
+        return (image, digest) if digest else None
+    try:
+        return _name_with_image_id(image, node.client.get(image_path(image, "json"))["Id"]), ""
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return None
+
+
+def target_image_name(node: DeployTargetNode, project: ComposeProject, service: str) -> str:
+    """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
+    ref = parse_reference(built_image_name(project, service)).with_default_tag()
+    path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path
+    if node.confines_images and not is_stack_repository(path, project.name):
+        path = f"{project.name.lower()}/{path}"
+    return f"{node.registry}/{path}:{ref.tag}" if node.registry else f"{path}:{ref.tag}"
+
+
+@contextmanager
+def _reporting_build_errors(project: ComposeProject, service: str) -> Iterator[None]:
+    """Report errors in the block as build failures, with the location in the compose file."""
+    try:
+        yield
+    except ConnectError:
+        raise
+    except CliError as error:
+        if error.exit_code == EXIT_BUILD_FAILED:
+            raise
+        reason = error.reason if isinstance(error, ApiError) else error.message
+        if isinstance(error, DockerfileNotFound):
+            reason = f"{error.path} does not exist: set build.dockerfile to the path of the Dockerfile"
+        raise CliError(
+            project.compose.format_error(ComposeError(f"services.{service}.build", reason)), EXIT_BUILD_FAILED
+        ) from None
+
+
+def _build_image(
+    client: DaemonClient, build: ServiceImageBuild, image: str, display: BuildDisplay, upload: ContextUpload | None
+) -> str:
+    id = ""
+    query = build.query | {
+        "t": [image, *build.query["t"]],
+        "collectible": not build.query["t"],
+    }  # other tags are the user's
+    with stream_build(client, query, build.sources, upload=upload) as events:
+        for event in events:
+            if event.get("error"):
+                detail = event.get("errorDetail") or {}
+                raise BuildError(str(event["error"]), EXIT_BUILD_FAILED, detail.get("reason", ""))
+            id = (event.get("aux") or {}).get("ID") or id
+            display.handle_event(event)
+    return id
+
+
+def _push_image(client: DaemonClient, image: str, service: str, lines: StatusLines) -> tuple[str, str]:
+    repository, tag = split_image_reference(image)
+    digest, parts = "", dict[str, Mapping[str, Any]]()
+    query = {"tag": tag, "collectible": True}
+    with client.stream("POST", image_path(repository, "push"), query=query, headers=_ANONYMOUS_AUTH) as response:
+        for message in response.iter_json():
+            if message.get("error"):
+                raise ApiError(500, f"failed to push {image}: {message['error']}", EXIT_BUILD_FAILED)
+            digest = (message.get("aux") or {}).get("Digest") or digest
+            if detail := message.get("progressDetail"):
+                parts[str(message.get("id"))] = detail
+            done, total = (sum(part.get(key) or 0 for part in parts.values()) for key in ("current", "total"))
+            lines.set_status(
+                service, f"pushing {format_progress_bar(done, total)}" if total else "pushing", "yellow", transient=True
+            )
+    return image, digest
+
+
+_ANONYMOUS_AUTH = {"X-Registry-Auth": encode_auth_header({})}
+
+
+def _tag_image(client: DaemonClient, source: str, image: str) -> None:
+    repository, tag = split_image_reference(image)
+    client.post(image_path(source, "tag"), repo=repository, tag=tag, collectible=True)
+
+
+def _tag_with_image_id(client: DaemonClient, image: str, id: str) -> tuple[str, str]:
+    """Tag a local image with its ID prefix, so that a changed image gets a new name. Return (name, "")."""
+    name = _name_with_image_id(image, id)
+    _tag_image(client, image, name)
+    return name, ""
+
+
+def _name_with_image_id(image: str, id: str) -> str:
+    return f"{split_image_reference(image)[0]}:{id.partition(':')[2][:12]}"
+
+
+class _OneLineBuildDisplay(BuildDisplay):
+    """Shows a build's current step on one status line. The output of a failed step is printed permanently."""
+
+    def __init__(self, lines: StatusLines, service: str) -> None:
+        super().__init__(sys.stderr)
+        self._lines, self._service = lines, service
+        lines.set_status(service, "building", "yellow")
+
+    def show_upload(self, chunks: Iterable[bytes], total: int) -> Iterator[bytes]:
+        done = 0
+        for batch in batch_chunks(chunks):
+            self._lines.set_status(
+                self._service, f"sending {format_progress_bar(done, total)}", "yellow", transient=True
+            )
+            done += len(batch)
+            yield batch
+
+    def handle_event(self, event: dict[str, Any]) -> None:
+        self._lines.record_build_event(event)
+        super().handle_event(event)
+
+    def on_step_start(self, step: BuildStepProgress) -> None:
+        self._lines.set_status(self._service, f"building {step.name}", "yellow", transient=True)
+
+    def on_step_end(self, step: BuildStepProgress, failure: str) -> None:
+        if failure:
+            self._lines.print_above("\n".join(["------", f" > {step.name}:", *step.lines, "------"]))
+
+    def on_message(self, text: str) -> None: ...
+
+    def print_line(self, line: str) -> None:
+        self._lines.print_above(line)

@@ -1,0 +1,13 @@
+"""Names the user who deploys."""
+
+import getpass
+from socket import gethostname
+
+
+def deploying_user() -> str:
+    """Return "user@host" for the stack's history."""
+    try:
+        name = getpass.getuser()
+    except (KeyError, OSError, ImportError):
+        name = "?"
+    return f"{name}@{gethostname()}"

@@ -1,0 +1,1 @@
+"""Compares the checkout with the deployed stack, and reports findings."""

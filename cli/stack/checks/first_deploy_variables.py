@@ -1,0 +1,66 @@
+"""Finds the variables that a first deploy would leave at their defaults, although an imported env file has a value for them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+from cli.compose.find import ComposeProject
+from cli.stack.confirm.differences import CheckoutDifference
+from common.compose.errors import ComposeError
+from common.compose.import_choice import IMPORT_PROJECT
+from common.compose.variables import is_project_key, split_variable_key
+from common.composefile.interpolate import interpolate, referenced_variables
+from common.composefile.load import MergedComposeFiles
+
+
+def find_defaulted_variables(project: ComposeProject) -> list[CheckoutDifference]:
+    """An import from Compose is exempt, because it is compared with the running containers."""
+    compose = project.compose
+    imported = {key: value for key, value in compose.variables.stored.values.items() if not is_project_key(key)}
+    if not imported or project.import_choice == IMPORT_PROJECT:
+        return []
+
+    settings = _index_settings(compose)
+    names_by_file = defaultdict(list)
+    for key, value in imported.items():
+        file, name = split_variable_key(key)
+        if name in settings and _is_unset(compose, name) and _would_change(compose, settings[name], name, value):
+            names_by_file[file].append(name)
+    return [CheckoutDifference(_describe(file, names), stops_script=True) for file, names in names_by_file.items()]
+
+
+def _index_settings(compose: MergedComposeFiles) -> dict[str, list[Any]]:
+    """Return the uninterpolated settings of the active objects, by the variables that they refer to."""
+    source = compose.uninterpolated
+    settings = [source.extension]
+    for section, entries in compose.sections.items():
+        for name in entries:
+            settings.extend(source.sections[section].get(name, {}).values())
+
+    index = defaultdict(list)
+    for setting in settings:
+        for name in referenced_variables(setting):
+            index[name].append(setting)
+    return index
+
+
+def _is_unset(compose: MergedComposeFiles, name: str) -> bool:
+    sources = (compose.env, *compose.variables.included.values())
+    return name not in compose.variables.layers.stored and not any(source.get(name) for source in sources)
+
+
+def _would_change(compose: MergedComposeFiles, settings: list[Any], name: str, value: str) -> bool:
+    try:
+        return bool(interpolate(settings, compose.env) != interpolate(settings, {**compose.env, name: value}))
+    except ComposeError:  # a setting also requires a variable of an included project
+        return True
+
+
+def _describe(file: str, names: list[str]) -> str:
+    references = ", ".join(f"${{{name}}}" for name in names)
+    return (
+        f"{references} would be empty or get a default, although the imported {file} has another value: "
+        "an env_file sets no variables in compose files.\n"
+        f"Store the value for them too, as in `shoal env set .env:{names[0]}`."
+    )

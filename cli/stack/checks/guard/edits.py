@@ -1,0 +1,119 @@
+"""Finds the settings that would change because they came from an uncommitted edit in another checkout.
+
+A checkout with its own edit of the same setting replaces it on purpose, as does a CI job that writes a new tag for every deploy.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from cli.stack.checks.guard.cause import Cause, UnintendedChange
+from cli.stack.checks.guard.last_deploy import LastDeploy
+from cli.stack.checks.guard.other_files import has_explicit_files
+from cli.stack.checks.guard.settings import Setting
+from cli.stack.checks.guard.sources import COMPOSE, INCLUDED, CheckoutSources, Source
+from cli.stack.checks.guard.value_files import CONTENT, ENV_FILE, INTERPOLATION, ValueRead
+from common.compose.variables import PROJECT_TEMPLATE
+
+
+def find_lost_edits(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+    foreign = [
+        (owner, source)
+        for owner, sources in last.sources.items()
+        for source in sources
+        if source.edits and source.checkout != checkout.id
+    ]
+    if not foreign:
+        return
+    if checkout.project.is_followed and last.has_followed_commit:
+        return  # the manual deploy has announced that the next commit replaces it
+
+    comparison = _ComposeEdits(checkout)
+    for owner, source in foreign:
+        if source.kind in (COMPOSE, INCLUDED):
+            cause = _describe_edit(checkout, source)._replace(stops_script=not _may_be_generated(checkout, source))
+            for setting in comparison.find_lost(owner, source):
+                if not last.changes.keeps(setting):
+                    yield UnintendedChange(cause, setting)
+
+    names = [name for _, source in foreign if source.kind == ENV_FILE for name in source.edits]
+    for read in checkout.reads.find_all(names):
+        for source in last.find_value_sources(read):
+            if _loses_edited_value(checkout, read, source) and not last.changes.keeps(read.setting):
+                variable = "" if read.kind == CONTENT else read.name
+                yield UnintendedChange(_describe_edit(checkout, source), read.setting, variable)
+
+
+def _may_be_generated(checkout: CheckoutSources, source: Source) -> bool:
+    """Return whether both checkouts have their own untracked version of the file, as when a script writes it for every deploy."""
+    file = checkout.files.named(source.file)
+    return not source.tracked and file.exists and not file.is_tracked
+
+
+class _ComposeEdits:
+    def __init__(self, checkout: CheckoutSources) -> None:
+        self._checkout = checkout
+        self._settings = checkout.settings
+        self._files = {file.name: file for file in (*checkout.compose_files, *checkout.included_files)}
+        self._own_edits = {setting for file in self._files.values() for setting in self._settings.find_edits(file)}
+        self._histories: dict[str, list[dict[Setting, str]]] = {}
+
+    def find_lost(self, owner: str, source: Source) -> Iterator[Setting]:
+        file = self._files.get(source.file)
+        if file is None and has_explicit_files(self._checkout):
+            return
+        is_removed = owner != PROJECT_TEMPLATE and Setting(owner) not in self._settings.current
+        if is_removed and "" not in source.edits:
+            return
+
+        has_git = any(each.is_tracked or each.commit for each in self._files.values())
+        for key, committed in source.edits.items():
+            setting = Setting(owner, key)
+            digest = self._settings.current.get(setting, "")
+            if digest == source.digests.get(key) or setting in self._own_edits:
+                continue
+            if digest != committed and not (digest and has_git):
+                continue  # a commit has removed the setting, or a directory without Git has its own value
+            if not self._was_committed(setting, source):
+                yield setting
+
+    def _was_committed(self, setting: Setting, source: Source) -> bool:
+        if source.commit not in self._histories:
+            self._histories[source.commit] = [
+                self._settings.with_version(file, content)
+                for file in self._files.values()
+                for content in file.read_versions_since(source.commit)
+            ]
+        versions = filter(None, self._histories[source.commit])
+        return any(version.get(setting, "") == source.digests.get(setting.key) for version in versions)
+
+
+def _loses_edited_value(checkout: CheckoutSources, read: ValueRead, source: Source) -> bool:
+    if read.is_overridden or read.name not in source.edits or source.checkout == checkout.id:
+        return False
+    same_file = next((each for each in read.files if each.file.name == source.file), None)
+    is_renamed = source.tracked and checkout.files.named(source.file).is_absent_from_commit
+    supplier = read.supplier or same_file
+    if supplier is None or not (same_file or is_renamed):
+        return False  # the file is not read, which variables.py checks
+    if _may_be_generated(checkout, source):
+        return False  # local_values.py and local_secrets.py report it
+
+    digest = supplier.current.get(read.name, "")
+    deployed = source.digests[read.name]
+    if digest == deployed:
+        return False
+    if not supplier.file.is_tracked:
+        return digest == source.edits[read.name]
+    if supplier.has_edit(read.name):
+        return False
+    return all(version.get(read.name, "") != deployed for version in supplier.read_history(source.commit))
+
+
+def _describe_edit(checkout: CheckoutSources, source: Source) -> Cause:
+    remedy = "Commit the edit there and pull it with its history, or repeat it here."
+    if source.kind in (INTERPOLATION, ENV_FILE):
+        command = f"shoal env import -p {checkout.project.name} {shlex.quote(source.file)}"
+        remedy = f"Run `{command}` there, or repeat the edit here."
+    return Cause(f"Another checkout deployed an uncommitted edit of {source.file}, which this would undo:", remedy)

@@ -1,0 +1,159 @@
+"""Collects what is known about the sources of a deployed stack."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from cli.api.client import DaemonClient
+from cli.api.urls import stack_api_path
+from cli.compose.find import COMPOSE_FILE_NAMES
+from cli.stack.checks.guard.files import digest_text
+from cli.stack.checks.guard.settings import Setting, SettingChanges
+from cli.stack.checks.guard.sources import (
+    BY_USER,
+    COMPOSE,
+    CheckoutSources,
+    Source,
+    read_deployed_sources,
+    read_former_edits,
+)
+from cli.stack.checks.guard.value_files import ENV_FILE, INTERPOLATION, ValueRead
+from common.compose.variables import split_variable_key, variable_key
+
+if TYPE_CHECKING:
+    from common.responses.stacks import RevisionJson, StackDetailJson, StackSummaryJson
+
+_COMPOSE_FILE_ENDINGS = (".yaml", ".yml", ".json", "standard input")
+
+
+class LastDeploy:
+    """Combines the recorded sources with the stack's ProjectOrigin, which is all that earlier releases recorded.
+
+    It fetches the deployed project only when `changes` is first used, which most deploys avoid.
+    """
+
+    def __init__(self, client: DaemonClient, checkout: CheckoutSources, summary: StackSummaryJson) -> None:
+        self._client = client
+        self._checkout = checkout
+        self._project = checkout.project
+        self.summary = summary
+        self._former_edits = read_former_edits(checkout)
+        self.sources = self._former_edits | read_deployed_sources(checkout.project)
+
+        origin = summary.get("Origin") or {}
+        self.directory: str = origin.get("Directory", "")
+        self.is_other_directory = bool(origin) and self.directory != self._project.files.directory
+
+        files = [name.replace("\\", "/") for name in origin.get("Files", ())]
+        # 0.2.0 recorded only the list of files.
+        self.has_variable_names = origin.get("EnvFiles") is not None or not summary.get("Revision")
+        self._names = {file: {*names.split()} for file, names in (origin.get("EnvFiles") or {}).items()}
+        if self.has_variable_names:
+            imported = {split_variable_key(key)[0] for key in self._project.compose.variables.stored.values}
+            self.compose_files = [name for name in files if name not in self._names and name not in imported]
+            self._were_named = origin.get("Named", False)
+        else:
+            self.compose_files = [name for name in files if name.endswith(_COMPOSE_FILE_ENDINGS)]
+            self._were_named = not {*self.compose_files} <= {*COMPOSE_FILE_NAMES}
+        self._env_files = [name for name in files if name not in self.compose_files]
+
+    @cached_property
+    def _stack(self) -> StackDetailJson | None:
+        if not self.summary:
+            return None
+        stack: StackDetailJson = self._client.get(stack_api_path(self._project.name))
+        return stack
+
+    @property
+    def _revisions(self) -> list[RevisionJson]:
+        return self._stack.get("Revisions", []) if self._stack else []
+
+    @property
+    def _followed_commit(self) -> str | None:
+        return self._stack.get("Commit") if self._stack else None
+
+    @cached_property
+    def changes(self) -> SettingChanges:
+        project = self._revisions[-1].get("Project", {}) if self._revisions else {"services": {}}
+        return SettingChanges(project, self.directory, self._project.compose)
+
+    @property
+    def has_followed_commit(self) -> bool:
+        """Whether a followed repository has deployed the stack. `stack sync --force` clears `Commit`."""
+        notes = (revision.get("Note", "") for revision in self._revisions)
+        return bool(self._followed_commit) or any(note.startswith("commit ") for note in notes)
+
+    def find_compose_sources(self) -> Iterator[tuple[str, list[Source]]]:
+        """Yield each object with its compose files. Without a record, any of the stack's files may have supplied any setting."""
+        for owner, sources in self.sources.items():
+            yield owner, [source for source in sources if source.kind == COMPOSE]
+
+        if self.compose_files and self.compose_files != [file.name for file in self._checkout.compose_files]:
+            assumed = [*map(self._assume_source, self.compose_files)]
+            for owner in self.changes.list_deployed_objects():
+                if owner not in self.sources:
+                    yield owner, assumed
+
+    def _assume_source(self, name: str) -> Source:
+        source = self.summary.get("Source")
+        commit = source["Commit"] if source else ""
+        was_followed = self._project.is_followed and commit == self._followed_commit
+        return Source(
+            COMPOSE,
+            name,
+            digests={"": ""},
+            edits={},
+            checkout="" if self.is_other_directory else self._checkout.id,
+            tracked=was_followed or self._checkout.files.named(name).read_version(commit) is not None,
+            chosen_by=BY_USER if self._were_named else "",
+        )
+
+    def find_value_sources(self, read: ValueRead) -> list[Source]:
+        """Return the recorded sources of a value. A new object, such as a renamed service, gets those of all others."""
+        owners = [read.setting.owner] if read.setting.owner in self.sources else [*self.sources]
+        return [
+            source
+            for owner in owners
+            for source in self.sources[owner]
+            if source.kind == read.kind
+            and read.name in source.digests
+            and not self._was_stored(owner, source.file, read)
+        ]
+
+    def find_supplying_files(self, read: ValueRead, env_files: Collection[str] = ()) -> set[str]:
+        """Return the files that gave the variable a value. For a service's environment, the candidates are its `env_files`."""
+        empty = ("", digest_text(""))
+        recorded = {source.file for source in self.find_value_sources(read) if source.digests[read.name] not in empty}
+        if read.kind == INTERPOLATION:
+            candidates = {*self._env_files}
+        else:
+            candidates = {*env_files}
+            recorded &= {*env_files}
+
+        listed = (file for file in candidates if not self.has_variable_names or read.name in self._names.get(file, ()))
+        return recorded | {file for file in listed if not self._was_stored(read.setting.owner, file, read)}
+
+    def list_environment(self, service: str) -> list[str]:
+        """Return the variables that have a value in the service, or that came from an edit before `shoal down`."""
+        owner = f"services.{service}"
+        if owner in self._former_edits:
+            return [name for source in self._former_edits[owner] if source.kind == ENV_FILE for name in source.edits]
+        deployed = self.changes.find_deployed(Setting(owner, "environment"))
+        return [key.removeprefix("environment.") for key, value in deployed.items() if value]
+
+    def may_have_read(self, env_file: str) -> bool:
+        if not self.has_variable_names:
+            return self.is_other_directory
+        recorded = (source.file for sources in self.sources.values() for source in sources)
+        return env_file in self._names or env_file in recorded
+
+    def is_in_several_files(self, name: str) -> bool:
+        return sum(name in names for names in self._names.values()) > 1
+
+    def _was_stored(self, owner: str, file: str, read: ValueRead) -> bool:
+        key = read.name if read.kind == INTERPOLATION else variable_key(file, read.name)
+        stored = self._project.compose.variables.stored
+        entry = stored.deployed.get(owner) or stored.former.get(owner, {})
+        return key in entry.get("Stored", ())

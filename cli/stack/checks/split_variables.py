@@ -1,0 +1,41 @@
+"""Finds the variables that would get one value from an --env-file, and another from the imported copy of the same file."""
+
+from __future__ import annotations
+
+import shlex
+
+from cli.compose.find import ComposeProject
+from cli.stack.confirm.differences import CheckoutDifference
+from common.composefile.env_files import find_env_files
+from common.composefile.project_variables import env_file_name
+from common.composefile.variable_uses import find_variable_uses
+
+
+def find_split_variables(project: ComposeProject) -> list[CheckoutDifference]:
+    """A database would otherwise get another password than its clients. Raises ComposeError."""
+    compose = project.compose
+    layers = compose.variables.layers
+    if not layers.env_files:
+        return []
+
+    used = {name for use in find_variable_uses(compose) for name in use.names} - layers.shell.keys()
+    suppliers: dict[str, str] = {}
+    for path, provided in compose.variables.files.items():
+        suppliers |= dict.fromkeys(used.intersection(provided), env_file_name(path, compose.directory))
+    files = (file for service in compose["services"] for file in find_env_files(service, compose))
+    imported = {file.name: file.stored for file in files if file.is_imported}
+
+    differences = []
+    for file, stored in imported.items():
+        names = [name for name in stored if suppliers.get(name) == file and layers.env_files[name] != stored[name]]
+        if names:
+            differences.append(CheckoutDifference(_describe(project.name, file, names), stops_script=True))
+    return differences
+
+
+def _describe(stack: str, file: str, names: list[str]) -> str:
+    return (
+        f"{', '.join(names)} would have two values: compose files read the local {file}, and env_file reads the imported one.\n"
+        f"Update the file from `shoal env ls -p {stack} --show-values`, "
+        f"or store its values with `shoal env import -p {stack} {shlex.quote(file)}`."
+    )

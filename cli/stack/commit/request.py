@@ -1,0 +1,199 @@
+"""Builds and sends a deployment request. The receiving daemon resolves image digests with this user's registry credentials."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any
+
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import stack_api_path, with_query
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
+from cli.compose.find import ComposeProject
+from cli.credentials import stack_auth_headers
+from cli.stack.checkout.origin import describe_origin
+from cli.stack.checkout.repository import find_project_id
+from cli.stack.checkout.shared_images import find_image_building_services, with_built_image_mounts
+from cli.stack.checkout.source import read_checkout_source
+from cli.stack.checkout.user import deploying_user
+from cli.stack.checks.client_mounts import find_bind_mount_notes
+from cli.stack.checks.guard.sources import with_sources
+from cli.stack.checks.local_secrets import describe_replaced_secrets, list_secret_files, mark_untracked_secrets
+from cli.stack.commit.plan import read_deploy_error
+from cli.stack.commit.project_files import ProjectFileSender
+from cli.stack.confirm.differences import CheckoutDifference, confirm_differences
+from cli.stack.deployed.backup_notes import find_backup_notes
+from cli.stack.deployed.node import DeployTargetNode
+from common.compose.errors import ComposeError
+from common.compose.images import FOLLOW_ALL, KEEP_OFFICIAL
+from common.compose.names import Sections
+from common.composefile.contents import Contents, read_secrets_and_configs
+from common.composefile.normalize import legacy_normalized_services, normalize_project
+from common.composefile.templates import build_variable_templates
+
+if TYPE_CHECKING:
+    from common.responses.plans import ComposeErrorJson, Plan
+
+STACKS_PATH = "/shoal/v1/cluster/stacks"
+DeploymentBody = dict[str, Any]  # JSON form of a Deployment
+
+
+def build_deployment(
+    node: DeployTargetNode, project: ComposeProject, built: Mapping[str, tuple[str, str]]
+) -> DeploymentBody:
+    """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        sends_paths = node.receives_project_paths(project.name, project.compose)
+        local_node = None if sends_paths else node.find_local_node(project.compose)
+        sections = normalize_project(project.compose, local_node)
+        files = read_secrets_and_configs(project.compose, project.only)
+    selected = project.only or sections["services"]
+    shared = {
+        name: built[builder] for name, builder in find_image_building_services(project).items() if builder in built
+    }
+    built = {**shared, **built}
+
+    def prepare_services(services: Mapping[str, dict[str, Any]]) -> dict[str, dict[str, Any]]:
+        services = with_built_image_mounts(project, services, built)
+        return {
+            name: _prepare_service(service, built.get(name) if name in selected else (service.get("image") or name, ""))
+            for name, service in services.items()
+        }
+
+    images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
+    legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
+    prepared = {**sections, "services": prepare_services(sections["services"])}
+    templates = mark_untracked_secrets(project, build_variable_templates(project.compose))
+    origin = {
+        "Directory": project.files.directory,
+        "ProjectID": find_project_id(project),
+        "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
+        "Dependencies": [name for name in selected if name not in project.options.services],
+        "KeepOrphans": project.keep_orphans,
+        "ImportChoice": project.import_choice,
+        "Origin": describe_origin(project),
+        "Templates": with_sources(project, sections, templates),
+    }
+    if project.remove_orphans:
+        origin["RemoveOrphans"] = True
+    only, inactive = [*project.only], [*project.inactive]
+    return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
+
+
+def _prepare_service(service: dict[str, Any], built: tuple[str, str] | None) -> dict[str, Any]:
+    """Drop the keys that the client handles, and substitute the built image."""
+    stripped = {key: value for key, value in service.items() if key not in ("build", "develop", "profiles")}
+    return stripped | ({"image": built[0]} if built else {})
+
+
+def encode_deployment(project: Sections, files: Contents, **extra: Any) -> DeploymentBody:
+    """Encode a project and its files as a request body, with the extra fields in `extra`.
+
+    The daemon resolves digests and credentials for services that are not listed in Images and Accounts.
+    """
+    contents = {
+        f"{section}.{name}": base64.b64encode(data).decode()
+        for section, entries in files.items()
+        for name, data in entries.items()
+    }
+    return {"Project": project, "Contents": contents, **extra}
+
+
+def add_user_and_registry_auth(body: DeploymentBody) -> tuple[DeploymentBody, dict[str, str]]:
+    """Return the deployment body with the user's name added, and the headers with the user's registry credentials."""
+    services = (body.get("Project") or {}).get("services") or {}
+    images = [str(service.get("image") or "") for service in services.values()]
+    return {**body, "By": deploying_user()}, stack_auth_headers(images)
+
+
+def send_deployment(
+    node: DeployTargetNode,
+    project: ComposeProject,
+    body: DeploymentBody,
+    *,
+    dry_run: bool = False,
+    exit_code: int = EXIT_INVALID_COMPOSE,
+    one_off: Mapping[str, bool | str] | None = None,
+) -> Plan:
+    """Send a deployment and return the plan. Raises CliError that lists every error with its line.
+
+    With `one_off`, the options of a one-off command, the selected service runs once as a temporary job instead.
+    """
+    if not dry_run and one_off is None and "Source" not in body:
+        body = {**body, "Source": read_checkout_source(project.compose.directory)}
+
+    post = partial(_post_deployment, node, project, exit_code=exit_code, one_off=one_off)
+    with reporting_compose_errors(exit_code, project.compose):
+        sends_paths = node.receives_project_paths(project.name, project.compose)
+        notes = [] if sends_paths else find_bind_mount_notes(node, project)
+
+    files = None
+    warnings: list[CheckoutDifference] = []
+    if sends_paths:
+        files = ProjectFileSender(node, project, body["Project"])
+        body = {**body, "Project": files.project}
+        warnings += files.warnings
+
+    preview = cache(partial(post, body, dry_run=True))
+    if one_off is None and _may_replace_secrets(node, project):
+        warnings += map(CheckoutDifference, describe_replaced_secrets(project, preview()))
+
+    if dry_run:
+        notes += files.reported_notes if files else []
+        notes += [warning.text for warning in warnings]
+        plan = preview()
+    else:
+        confirm_differences(warnings, prompt=not project.is_confirmed)
+        if files and files.has_uploads:
+            preview()  # an upload can take long, so report errors in the file first
+            files.upload()
+        plan = post(body, dry_run=False)
+    return _with_notes(files.add_to_plan(plan) if files else plan, notes)
+
+
+def _may_replace_secrets(node: DeployTargetNode, project: ComposeProject) -> bool:
+    """Return whether the project reads secrets or configs from files, and another checkout deployed it last."""
+    if project.is_followed or not list_secret_files(project):
+        return False
+    origin = node.fetch_stack_summary(project.name).get("Origin")
+    return bool(origin and origin.get("Directory") != project.files.directory)
+
+
+def _post_deployment(
+    node: DeployTargetNode,
+    project: ComposeProject,
+    body: DeploymentBody,
+    *,
+    dry_run: bool,
+    exit_code: int,
+    one_off: Mapping[str, bool | str] | None,
+) -> Plan:
+    body, headers = add_user_and_registry_auth(body)
+    volumes = (body.get("Project") or {}).get("volumes") or {}
+    notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
+    path = stack_api_path(project.name, "" if one_off is None else "run")
+    try:
+        plan: Plan = node.client.post(
+            with_query(path, {"dry-run": 1 if dry_run else None, **(one_off or {})}), body, headers
+        )
+    except ApiError as error:
+        if error.status == 404:
+            raise CliError(
+                "this command is not supported: the daemon is not a Shoal daemon, or it must be upgraded first"
+            ) from None
+        errors = read_deploy_error(error).get("Faults")
+        if not errors:
+            raise
+        raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
+        raise
+    return _with_notes(plan, notes)
+
+
+def _with_notes(plan: Plan, notes: list[str]) -> Plan:
+    return {**plan, "Notes": [*(plan.get("Notes") or ()), *notes]} if notes else plan
+
+
+def _parse_compose_error(entry: ComposeErrorJson) -> ComposeError:
+    path, _, message = entry["Message"].partition(": ")
+    return ComposeError(path, message, at=entry["Where"])

@@ -1,0 +1,1 @@
+"""Reads the deployed stack, and the node that receives the deploy."""

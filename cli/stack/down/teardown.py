@@ -1,0 +1,281 @@
+"""Requests the removal of a stack or of some of its services, and shows the managers' progress."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError
+from cli.api.urls import object_path, stack_api_path
+from cli.escape import escape_control_chars
+from cli.names.dependencies import find_dependents
+from cli.names.older_managers import is_older_manager_error
+from cli.names.services import Service, compose_service_name
+from cli.names.volumes import fetch_cluster_volumes
+from cli.show.prompt import confirm
+from cli.show.status_area import StatusLines
+from cli.stack.commit.plan import print_plan_notes
+from cli.stack.down.older_teardown import remove_step_by_step
+from cli.stack.down.unscoped_teardown import delete_volumes_by_name, limit_unscoped_removal, list_planned_volumes
+from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
+from common.compose.service_names import display_service_name, is_pre_start_job
+from common.volume_retention import VolumeScope
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan, Step
+
+REMOVAL_POLL_INTERVAL = 0.3  # seconds
+FIRST_POLL_INTERVAL = 0.02  # seconds; it grows with each poll, because most tasks stop within a second
+CONTAINER_REMOVAL_TIMEOUT = 60.0  # seconds for the node to delete the containers after the last task has stopped
+VOLUME_REMOVAL_TIMEOUT = 10.0  # seconds to wait for an unused volume to be removed
+
+
+def remove_stack(
+    client: DaemonClient,
+    name: str,
+    *,
+    volumes: bool = False,
+    scope: Mapping[str, str] | None = None,
+    timeout: int | None = None,
+    prompt: bool = False,
+    volume_scope: VolumeScope | None = None,
+    project_services: Sequence[str] | None = None,
+) -> None:
+    """Remove a stack and show the progress. Raises ApiError if it does not exist.
+
+    `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
+    With `prompt`, the user has to confirm the deletion of the volumes. A development node keeps what is not in `project_services`.
+    """
+    listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
+    body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
+    if project_services is not None:
+        body["ProjectServices"] = [*project_services]
+    if volume_scope is not None and (project_services is not None or not listed):
+        body["DeclaredVolumes"] = volume_scope.volumes
+    if scope:
+        body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
+    _remove_within_scope(client, name, body, listed, volume_scope, prompt=prompt)
+
+
+def remove_services(
+    client: DaemonClient,
+    stack: str,
+    services: list[Service],
+    *,
+    volumes: bool = False,
+    anonymous_volumes: bool = False,
+    volume_scope: VolumeScope | None = None,
+    dependents: Sequence[Service] = (),
+    timeout: int | None = None,
+    prompt: bool = False,
+) -> None:
+    """Remove some of a stack's services and show the progress. `volumes` stands for the named ones that only they use."""
+    body = {
+        "Services": [service["Spec"]["Name"] for service in services],
+        "Dependents": [service["Spec"]["Name"] for service in dependents],
+        "Volumes": volumes,
+        "AnonymousVolumes": anonymous_volumes,
+        "Timeout": timeout,
+    }
+    _remove_within_scope(client, stack, body, [*services, *dependents], volume_scope, prompt=prompt)
+
+
+def _remove_within_scope(
+    client: DaemonClient,
+    stack: str,
+    body: dict[str, Any],
+    listed: list[Service],
+    scope: VolumeScope | None,
+    *,
+    prompt: bool,
+) -> None:
+    if scope is not None:
+        body = {**body, "VolumeScope": scope.as_json()}
+    plan = _preview_removal(client, stack, body) if prompt or scope is not None else None
+
+    limited = None
+    if plan is not None and scope is not None and not plan.get("HasVolumeScope"):
+        limited = limit_unscoped_removal(plan, body, listed, scope)
+    if limited is None:
+        if prompt:
+            _confirm_volume_deletion(client, stack, list_planned_volumes(plan) if plan else None)
+        _remove_and_wait(client, stack, body, listed)
+        return
+
+    if prompt:
+        _confirm_volume_deletion(client, stack, limited.deleted)
+    if listed:
+        _remove_and_wait(client, stack, {**body, "Volumes": False, "AnonymousVolumes": False}, listed)
+    _wait_for_removal(client, stack, delete_volumes_by_name(client, stack, limited), [])
+
+
+def _preview_removal(client: DaemonClient, stack: str, body: dict[str, Any]) -> Plan | None:
+    """Return the plan, or None if the managers are too old to preview a removal."""
+    try:
+        plan: Plan = client.post(stack_api_path(stack, "down/plan"), body)
+    except ApiError as error:
+        if not is_older_manager_error(error):
+            raise
+        return None
+    return plan
+
+
+def _confirm_volume_deletion(client: DaemonClient, stack: str, names: list[str] | None) -> None:
+    """Name the volumes that the removal deletes, or guess them. Raises SilentExit if the user declines."""
+    verb = "deletes"
+    if names is None:
+        names = _guess_stack_volumes(client, stack)
+        verb = "can delete"
+
+    lines = [f"This {verb} the data of these volumes of stack {stack}, on all nodes of the cluster at {client.host}:"]
+    lines += [f"  {name}" for name in (*names, "any anonymous volumes")]
+    confirm(False, "\n".join(map(escape_control_chars, lines)))
+
+
+def _guess_stack_volumes(client: DaemonClient, stack: str) -> list[str]:
+    """Return the volumes that the stack names or mounts, because managers of 0.2.0 cannot preview a removal."""
+    volumes = fetch_cluster_volumes(client) or {}
+    return [
+        name
+        for name, volume in volumes.items()
+        if any(other.startswith(f"{stack}_") for other in (name, *volume["Services"]))
+    ]
+
+
+def _remove_and_wait(client: DaemonClient, stack: str, body: dict[str, Any], listed: list[Service]) -> None:
+    try:
+        plan: Plan = client.post(stack_api_path(stack, "down"), body)
+    except ApiError as error:
+        if not is_older_manager_error(error):
+            raise
+        plan = remove_step_by_step(client, stack, body, listed)
+    _wait_for_removal(client, stack, plan, listed)
+
+
+def remove_with_dependents(
+    client: DaemonClient,
+    stack: str,
+    services: list[Service],
+    *,
+    volumes: bool,
+    volume_scope: VolumeScope | None,
+    timeout: int | None,
+    prompt: bool,
+) -> None:
+    """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
+    listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+    services = _with_pre_start_jobs(services, listed)
+    dependents = find_dependents(services, listed)
+    remove_services(
+        client,
+        stack,
+        services,
+        volumes=volumes,
+        anonymous_volumes=volumes,
+        volume_scope=volume_scope,
+        dependents=dependents,
+        timeout=timeout,
+        prompt=prompt,
+    )
+
+
+def _with_pre_start_jobs(services: list[Service], listed: list[Service]) -> list[Service]:
+    keys = [compose_service_name(service) for service in services]
+    others = (service for service in listed if compose_service_name(service) not in keys)
+    jobs = [job for job in others if any(is_pre_start_job(compose_service_name(job), key) for key in keys)]
+    return [*services, *jobs]
+
+
+def _wait_for_removal(client: DaemonClient, name: str, plan: Plan, listed: list[Service]) -> None:
+    """Show the progress of the plan's steps in stack `name`. `listed` holds its services from before the removal."""
+    print_plan_notes(plan)
+    shown = {("service", service["Spec"]["Name"]): _display_name(service) for service in listed}
+    steps: list[Step] = [
+        {**step, "Name": shown.get((step["Kind"], step["Name"]), step["Name"])} for step in plan["Steps"]
+    ]
+    services = [step["Name"] for step in steps if step["Kind"] == "service"]
+    lines = StatusLines(f"{step['Kind']} {step['Name']}" for step in steps)
+
+    _wait_for_tasks_to_stop(client, name, services, listed, lines)
+    for step in steps:
+        if step["Kind"] not in ("service", "volume"):  # These were in use until the services stopped.
+            lines.set_status(f"{step['Kind']} {step['Name']}", "removed", "green")
+    for step in steps:
+        if step["Kind"] == "volume":
+            reason = _wait_for_volume_removal(client, name, step["Name"])
+            status = (reason, "yellow") if reason else ("removed", "green")
+            lines.set_status(f"volume {step['Name']}", *status)
+    lines.finish()
+
+
+def _wait_for_tasks_to_stop(
+    client: DaemonClient, stack: str, services: list[str], listed: list[Service], lines: StatusLines
+) -> None:
+    """Wait until the services with these display names, their tasks and their containers on this node are deleted."""
+    names = {service["ID"]: _display_name(service) for service in listed}  # by ID, since the names may be reused
+    deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
+    interval = FIRST_POLL_INTERVAL
+    while services:
+        filters = {"label": [f"{STACK_LABEL}={stack}"]}
+        remaining = _find_stopping_services(client, filters, names)
+        if remaining.keys() & services:
+            deadline = client.clock.monotonic() + CONTAINER_REMOVAL_TIMEOUT
+        stopped = set(services) - remaining.keys()
+        if stopped and client.clock.monotonic() < deadline:
+            for id in _find_services_with_containers(client, filters) & names.keys():
+                remaining.setdefault(names[id], "deleting its containers")
+
+        for service in services:
+            if service in remaining:
+                lines.set_status(f"service {service}", remaining[service] or "stopping", "yellow")
+            else:
+                lines.set_status(f"service {service}", "removed", "green")
+        services = [service for service in services if service in remaining]
+        client.clock.sleep(interval if services else 0)
+        interval = min(interval * 1.25, REMOVAL_POLL_INTERVAL)
+
+
+def _find_stopping_services(
+    client: DaemonClient, filters: dict[str, list[str]], names: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the reason, or "", for each service that is being stopped or still has tasks. `names` maps IDs to display names."""
+    existing = client.get("/services", filters=filters, status=True)
+    reasons = {service["ID"]: service["Health"]["Why"] for service in existing if service.get("Stopped")}
+    if names.keys() - reasons.keys():
+        for task in client.get("/tasks", filters=filters):
+            reasons.setdefault(task["ServiceID"], "")
+    return {names[id]: reason for id, reason in reasons.items() if id in names}
+
+
+def _find_services_with_containers(client: DaemonClient, filters: dict[str, list[str]]) -> set[str]:
+    """Return the IDs of the services that have containers on the connected node.
+
+    A node deletes a container only after its task. Until then, the container's volumes and image are in use.
+    """
+    try:
+        containers = client.get("/containers/json", all=True, filters=filters)
+    except ApiError:  # the user's role may not allow it, and the removal completes regardless
+        return set()
+    return {container["Labels"].get(SERVICE_ID_LABEL, "") for container in containers}
+
+
+def _display_name(service: Service) -> str:
+    return display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
+
+
+def _wait_for_volume_removal(client: DaemonClient, stack: str, volume: str) -> str:
+    """Return why this node still has the volume after the timeout, or "". Nodes that are down remove it when they return."""
+    deadline = client.clock.monotonic() + VOLUME_REMOVAL_TIMEOUT
+    while True:
+        try:
+            labels = client.get(object_path("volumes", volume)).get("Labels") or {}
+        except ApiError:
+            return ""
+        if client.clock.monotonic() >= deadline:
+            break
+        client.clock.sleep(REMOVAL_POLL_INTERVAL)
+
+    if labels.get(STACK_LABEL) != stack:
+        return f"kept, because the stack did not create it: to delete it, run `shoal volume rm --cluster {volume}`"
+    return "will be removed when it is no longer in use"

@@ -1,0 +1,1 @@
+"""Runs the one-off commands of `shoal compose run`."""

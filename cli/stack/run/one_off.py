@@ -1,0 +1,83 @@
+"""Attaches to the temporary job that runs a one-off command, and removes it afterward."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from cli.api.client import DaemonClient
+from cli.api.errors import EXIT_DAEMON, ApiError, CliError
+from cli.api.urls import object_path
+from cli.escape import echo
+from cli.names.containers import task_container_id
+from cli.run.session import ContainerAttachment, start_failure_exit_code
+from cli.service.health import (
+    fetch_service_health,
+    read_task_reason,
+)
+from cli.service.progress import LIVE_STATES
+from cli.stack.run.files import OneOffFiles
+from cli.terminal.attached import AttachOptions
+from common.reasons import UNHEALTHY_REASONS, Reason
+
+MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
+QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
+
+
+def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions, files: OneOffFiles) -> int:
+    """Return the command's exit code. Raises CliError if it cannot start, or if its files cannot be copied."""
+    holds_only_copy = False
+    try:
+        container = task_container_id(wait_for_one_off_task(client, job, "starting"))
+        files.upload(container)
+        code = ContainerAttachment(client, container, streams).attach_and_claim()
+        if code is None:
+            wait_for_one_off_task(client, job, "complete")  # raises the task's error
+            return EXIT_DAEMON
+
+        holds_only_copy = True
+        files.download(container)
+        holds_only_copy = False
+        return code
+    except ApiError as error:
+        if error.status == 404 and not client.get("/services", filters={"name": [job]}):
+            raise CliError(f"the command was stopped because its job {job} was removed", EXIT_DAEMON) from None
+        raise
+    finally:
+        if not holds_only_copy:
+            with suppress(CliError):  # the managers remove it instead
+                client.delete(object_path("services", job))
+
+
+def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[str, Any]:
+    """Return the job's task once it is in one of `states`, and report what delays it. Raises CliError if it ends otherwise."""
+    started_at, reported = client.clock.monotonic(), ""
+    while True:
+        for task in client.get("/tasks", filters={"service": [job]}):
+            status = task["Status"]
+            if status["State"] in states or (status["State"] == "failed" and "running" in states and _has_run(status)):
+                return dict(task)
+            if status["State"] not in LIVE_STATES:
+                reason = status.get("Err") or f"its task is in state {status['State']}"
+                raise CliError(f"cannot start the command: {reason}", start_failure_exit_code(reason.lower()))
+        elapsed = client.clock.monotonic() - started_at
+        if elapsed > QUIET_PERIOD:
+            reported = _report_delay(client, job, reported)
+        client.clock.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+
+
+def _has_run(status: dict[str, Any]) -> bool:
+    return read_task_reason(status) in (Reason.NONZERO_EXIT, Reason.NODE_FAILED, *UNHEALTHY_REASONS)
+
+
+def _report_delay(client: DaemonClient, job: str, reported: str) -> str:
+    """Print why the job has not started unless that is `reported`, and return the reason. Raises CliError if it never will."""
+    for _, health in fetch_service_health(client, name=[job]):
+        if health.failure_reason:
+            raise CliError(f"cannot start the command: {health.reason}", start_failure_exit_code(health.reason.lower()))
+        if health.dependency_failed:
+            raise CliError(f"cannot start the command: {health.reason}", EXIT_DAEMON)
+        if health.reason and health.reason != reported:
+            echo(f"{job}: {health.reason}", err=True)
+        return health.reason
+    raise CliError(f"cannot start the command: its job {job} was removed", EXIT_DAEMON)

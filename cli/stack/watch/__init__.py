@@ -1,0 +1,1 @@
+"""Follows a committed deploy: progress, addresses, logs and failures."""

@@ -1,0 +1,139 @@
+"""Explains a failed deploy: the cause, the last log lines, what is serving now, and the next command."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.api.urls import stack_api_path
+from cli.escape import escape_control_chars
+from cli.service.health import Service, read_failed_task, read_update_reason
+from cli.stack.watch.monitor import DeployFailed, ServiceFailure
+from cli.stack.watch.progress import read_progress
+from cli.stack.watch.task_logs import read_log_tail
+from common.reasons import VOLUME_WAITS, Reason
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackDetailJson
+
+MAX_DETAILED_SERVICES = 3
+
+
+def format_failure_report(client: DaemonClient, failed: DeployFailed) -> str:
+    """Return the report. Details that cannot be fetched are omitted, so that they never hide the cause."""
+    lines = [failed.heading] if failed.heading else []
+    for number, failure in enumerate(failed.failures):
+        lines.append(failure.cause)
+        if failure.service is None or _is_superseded(failure):
+            continue
+        if number < MAX_DETAILED_SERVICES and not failure.health.dependency_failed:
+            lines += _format_log_lines(client, failure.service)
+        lines.append(f"  Serving now: {_describe_serving(failure)}")
+    lines += _format_next_steps(client, failed)
+    return "\n".join(map(escape_control_chars, lines))
+
+
+def _describe_serving(failure: ServiceFailure) -> str:
+    health = failure.health
+    current = health.ready - health.completed
+    if not current and not health.outdated:
+        return "nothing, the service is down"
+    if _was_rolled_back(failure):
+        return f"the previous version ({current + health.outdated}/{health.desired} tasks)"
+    if not current:
+        return f"the previous version ({health.outdated}/{health.desired} tasks)"
+    if health.outdated:
+        return f"the previous version ({health.outdated}/{health.desired} tasks) and the new one ({current}/{health.desired})"
+    if health.state == "failing":
+        return "the new version, but only between its failures"
+    return f"the new version ({current}/{health.desired} tasks)"
+
+
+def _is_superseded(failure: ServiceFailure) -> bool:
+    progress = read_progress(failure.service or {})
+    return progress is not None and progress.state == "superseded"
+
+
+def _was_rolled_back(failure: ServiceFailure) -> bool:
+    if progress := read_progress(failure.service or {}):
+        return progress.state == "rolled back"
+    update = (failure.service or {}).get("UpdateStatus") or {}
+    return bool(update.get("State", "").startswith("rollback"))
+
+
+def _format_log_lines(client: DaemonClient, service: Service) -> list[str]:
+    with suppress(CliError, OSError):
+        if (task_id := _find_failed_task(client, service)) and (lines := read_log_tail(client, service, task_id)):
+            return ["  Last log lines:", *(f"    {line}" for line in lines)]
+    return []
+
+
+def _find_failed_task(client: DaemonClient, service: Service) -> str:
+    """Return the ID of the task that failed the update, or else of the newest one with an error that has run, or ""."""
+    progress = read_progress(service)
+    if progress and progress.state == "rolled back":
+        return progress.task_id
+    if task_id := read_failed_task(service):
+        return task_id
+    tasks = client.get("/tasks", filters={"service": [service["ID"]], "_up-to-date": ["true"]})
+    started = (task for task in tasks if task["Status"]["State"] in ("starting", "running", "failed"))
+    failed = [task for task in started if task["Status"].get("Err")]
+    return str(max(failed, key=lambda task: task["CreatedAt"])["ID"]) if failed else ""
+
+
+def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[str]:
+    deployed = [failure for failure in failed.failures if failure.service is not None]
+    if not deployed:
+        return
+    first = deployed[0]
+    if _is_superseded(first):
+        yield f"Next: see what replaced this deploy with `shoal stack history {failed.stack}`."
+        return
+    stack = _fetch_history(client, failed.stack)
+    is_commit = stack is not None and _is_followed_commit(stack)
+    retry = f"run `shoal stack sync --force {failed.stack}`" if is_commit else "run `shoal up` again"
+    logs = f"For all logs, run `{_logs_command(failed.stack, first)}`."
+    cause = read_update_reason(first.service or {}) if _was_rolled_back(first) else first.health.cause
+    if cause in VOLUME_WAITS:
+        yield f"Next: wait for the volume; follow it with `shoal status {failed.stack}`."
+    elif cause == Reason.NODE_DOWN:
+        yield f"Next: bring the node back (see `shoal node ls`), then {retry}."
+    elif cause == Reason.NO_SUITABLE_NODE:
+        yield f"Next: lower the service's reservations, relax its constraints or add a node, then {retry}."
+    elif failed.heading:
+        yield f"Next: the deploy continues in the background; follow it with `shoal status {failed.stack}`."
+    elif is_commit:
+        yield f"Next: push a fix or correct a variable, then run `shoal stack sync {failed.stack}`. {logs}"
+    else:
+        yield f"Next: fix the cause, then {retry}. {logs}"
+
+    is_restored = all(map(_was_rolled_back, deployed)) and not failed.updated
+    if not is_restored and stack is not None and _has_good_revision(stack):
+        yield f"To return the whole stack to its last good revision, run `shoal rollback {failed.stack}`."
+
+
+def _logs_command(stack: str, failure: ServiceFailure) -> str:
+    name = (failure.service or {})["Spec"]["Name"]
+    if name == f"{stack}_{failure.key}":
+        return f"shoal service logs {name}"
+    return f"shoal compose -p {stack} logs {failure.key}"  # the derived name would mean nothing to the user
+
+
+def _fetch_history(client: DaemonClient, stack: str) -> StackDetailJson | None:
+    with suppress(CliError):
+        deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
+        return deployed
+    return None
+
+
+def _is_followed_commit(stack: StackDetailJson) -> bool:
+    current = [entry for entry in stack.get("History", ()) if entry["Number"] == stack["Revision"]]
+    return "Follow" in stack and any(entry["Build"] for entry in current)
+
+
+def _has_good_revision(stack: StackDetailJson) -> bool:
+    """Return whether the newest revision is not the only one that may have worked. Earlier releases recorded no status."""
+    return any(revision.get("Status", "") in ("succeeded", "") for revision in stack.get("Revisions", [])[:-1])
