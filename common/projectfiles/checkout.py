@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-import socket
 import unicodedata
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from common.fs.checkout_identity import CheckoutIdentity
 from common.fs.local_git import GitError, find_work_tree, query_git, read_git_text, run_git
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.listing import DIRECTORY, Listing, ancestors, encode_name, format_digest, parent_name
@@ -17,7 +17,6 @@ from common.projectfiles.manifest import FileTracking, find_project_root
 
 _SUBMODULE_MODE = "160000"
 _DIRECTORY_MODE = "040000"
-_CHECKOUT_ID_LENGTH = 12
 
 
 class PathCheckout:
@@ -25,31 +24,26 @@ class PathCheckout:
 
     def __init__(self, path: str, location: str) -> None:
         self._project_root = find_project_root(path, Path(location))
+        self.identity = CheckoutIdentity(str(self._project_root))
         source = Path(os.path.realpath(location))
         self._directory = next(filter(os.path.isdir, (source, *source.parents)), source)
         self._relative = source.relative_to(self._directory).as_posix()
 
-    @property
-    def id(self) -> str:
-        """Distinguishes this checkout from others, also from one at the same path on another machine."""
-        inode = os.stat(self._project_root).st_ino if self._project_root.exists() else 0
-        description = ascii((socket.gethostname(), str(self._project_root), inode))
-        return hashlib.sha256(description.encode()).hexdigest()[:_CHECKOUT_ID_LENGTH]
-
     def read_tracking(self, listing: Listing) -> FileTracking:
         """Describe the files of the listing. Raises GitError."""
         if not (self._directory.exists() and find_work_tree(self._directory)):
-            return FileTracking(self.id)
+            return FileTracking(self.identity.id)
         tracked = {self._listing_name(name) for name in self._list("ls-files", "--recurse-submodules")}
         if not tracked and not query_git(self._project_root, "ls-tree", "--name-only", "HEAD"):
-            return FileTracking(self.id)  # an unrelated repository, such as a home directory, surrounds the project
+            # An unrelated repository, such as a home directory, surrounds the project.
+            return FileTracking(CheckoutIdentity(str(self._project_root), ignores_repository=True).id)
 
         for directory in {*map(parent_name, tracked)}:
             tracked.update((directory, *ancestors(directory)))
         # On macOS, Git precomposes names that the file system keeps decomposed.
         untracked = {name for name in listing.keys() - tracked if unicodedata.normalize("NFC", name) not in tracked}
         outermost = (name for name in untracked if parent_name(name) not in untracked)
-        tracking = FileTracking(self.id, untracked=sorted(map(encode_name, outermost)))
+        tracking = FileTracking(self.identity.id, untracked=sorted(map(encode_name, outermost)))
         return tracking.with_repository(self.locate_repository())
 
     def locate_repository(self) -> str:

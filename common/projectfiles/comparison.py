@@ -44,6 +44,10 @@ class Comparison(NamedTuple):
     has_tracking: bool = False
     new_directories: Sequence[str] = ()
 
+    def with_renamed_sender(self, former: str, current: str) -> Comparison:
+        senders = {name: current if sender == former else sender for name, sender in self.senders.items()}
+        return self._replace(senders=senders)
+
 
 class NextFiles(NamedTuple):
     """Holds the content of a files image, and the digest in its tag."""

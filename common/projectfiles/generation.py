@@ -232,7 +232,7 @@ class GenerationPlanner:
             return checkout.read_tracking(listing)
         except GitError as error:
             self.notes.append(f"using .gitignore to find the tracked files in {display_path(source.path)}: {error}")
-            return FileTracking(checkout.id)
+            return FileTracking(checkout.identity.id)
 
     def _needs_comparison(self, source: PathSource, content: PathContent) -> bool:
         if content.policy in (DATA, SEED):
@@ -240,6 +240,19 @@ class GenerationPlanner:
         return source.path in self.deployed.volumes or self._is_stored(source.deployed.image)
 
     def _compare(self, source: PathSource, files: NextFiles) -> Comparison:
+        """Compare the files, and again if this checkout may have delivered some under its ID from before 0.6.0."""
+        comparison = self._request_comparison(source, files)
+        legacy_id = PathCheckout(source.path, source.location).identity.legacy_sender_id
+        has_legacy_files = legacy_id in comparison.senders.values()
+        if self.is_followed or not (has_legacy_files or comparison.replaced):
+            return comparison
+
+        legacy = self._request_comparison(source, files.with_tracking(checkout=legacy_id))
+        if has_legacy_files or len(legacy.replaced) < len(comparison.replaced):
+            return legacy.with_renamed_sender(legacy_id, files.manifest.tracking.checkout)
+        return comparison
+
+    def _request_comparison(self, source: PathSource, files: NextFiles) -> Comparison:
         comparison = compare_files(
             self.check,
             files,

@@ -6,6 +6,7 @@ from unittest.mock import patch
 import pytest
 
 from common.compose.errors import ComposeError
+from common.fs.checkout_identity import CheckoutIdentity
 from common.fs.local_git import read_head_commit
 from common.project_paths import FILES
 from common.projectfiles.checkout import PathCheckout
@@ -353,8 +354,55 @@ def test_read_only_path_loses_the_files_that_its_checkout_withdrew(volume, patte
     assert volume.files() == {"main": "1", "dist/index.html": "1"}
 
 
+def rename_checkout(volume):
+    project = volume.checkout.parent
+    volume.checkout = project.rename(project.with_name("renamed")) / "app"
+
+
+def test_renamed_checkout_on_a_renamed_host_withdraws_its_files(volume):
+    make_read_only(volume, "dist/")
+    write_files(volume.checkout, {"dist/index.html": "1", "dist/withdrawn.html": "1"})
+    volume.up()
+    rename_checkout(volume)
+    (volume.checkout / "dist/withdrawn.html").unlink()
+    with patch("socket.gethostname", return_value="renamed"):
+        volume.up()
+    assert volume.files() == {"main": "1", "dist/index.html": "1"}
+
+
+def test_copied_checkout_cannot_withdraw_the_files_of_the_original(volume):
+    make_read_only(volume, "keys/")
+    write_files(volume.checkout, {"keys/old": "1"})
+    volume.up()
+    copy = shutil.copytree(volume.checkout.parent, volume.checkout.parent.with_name("copy"))
+    write_files(volume.checkout, {"keys/new": "1"})
+    volume.up()
+    volume.checkout = copy / "app"
+    volume.up()
+    assert volume.files() == {"main": "1", "keys/old": "1", "keys/new": "1"}
+
+
+@pytest.mark.parametrize("is_first_sender", [True, False])
+def test_checkout_keeps_the_files_that_it_delivered_with_0_5_0(volume, is_first_sender):
+    make_read_only(volume, "dist/")
+    if not is_first_sender:
+        volume.up()
+    write_files(volume.checkout, {"dist/index.html": "1"})
+    with patch.object(CheckoutIdentity, "id", CheckoutIdentity(str(volume.checkout.parent)).legacy_sender_id):
+        volume.up()
+
+    write_files(volume.checkout, {"dist/index.html": "2"})
+    volume.up()
+    assert not volume.warnings
+
+    rename_checkout(volume)
+    (volume.checkout / "dist/index.html").rename(volume.checkout / "dist/home.html")
+    volume.up()
+    assert volume.files() == {"main": "1", "dist/home.html": "2"}
+
+
 def deploy_without_checkout_id(volume):
-    with patch.object(PathCheckout, "id", ""):
+    with patch.object(CheckoutIdentity, "id", ""):
         deploy_without_tracking(volume)
 
 
