@@ -1,4 +1,4 @@
-"""Keeps a remote `watch` out of mounts if the cluster's release, 0.4.0 or older, would not save the files that it replaces."""
+"""Finds the mounts that a remote `watch` changes, if the cluster's release, 0.4.0 or older, does not save the replaced files."""
 
 from __future__ import annotations
 
@@ -14,11 +14,15 @@ from cli.copy.paths import CopyPath
 from cli.copy.remote import resolve_container_copy_target
 
 
-def require_outside_mounts(client: DaemonClient, container: str, files: Mapping[str, str]) -> None:
-    """Raise CliError if a sync would change a volume or a host directory. `files` maps container paths to local paths."""
+def find_changed_mounts(client: DaemonClient, container: str, files: Mapping[str, str]) -> set[PurePosixPath]:
+    """Return the volumes and host directories that a sync changes. `files` maps container paths to local paths.
+
+    Raises CliError if the sync would empty one, which newer nodes refuse themselves.
+    """
+    changed: set[PurePosixPath] = set()
     mounts = _fetch_writable_mounts(client, container)
     if not mounts:
-        return
+        return changed
 
     @cache
     def resolve_directory(path: PurePosixPath) -> PurePosixPath:
@@ -34,13 +38,14 @@ def require_outside_mounts(client: DaemonClient, container: str, files: Mapping[
         path = resolve_directory(given.parent) / given.name
         is_directory = os.path.isdir(source) and not os.path.islink(source)
         for mount in mounts:
-            is_inside = mount in path.parents
-            would_empty = mount.is_relative_to(path) and not is_directory
-            if is_inside or would_empty:
+            if mount.is_relative_to(path) and not is_directory:
                 raise CliError(
-                    f"cannot sync {given}, because a node runs an older release that could not restore the mount at "
-                    f"{mount}: run `shoal cluster upgrade`, or add the path to the watch rule's `ignore` and restart watch"
+                    f"cannot delete {given}, which would empty the mount at {mount}: "
+                    "restore the local directory, or add it to the watch rule's `ignore`"
                 )
+            if mount in path.parents:
+                changed.add(mount)
+    return changed
 
 
 def _fetch_writable_mounts(client: DaemonClient, container: str) -> list[PurePosixPath]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import math
 import os
 import tarfile
@@ -18,11 +19,12 @@ from cli.api.execs import wait_exec_exit_code
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.copy.pack import tar_member
 from cli.develop.changes import NEVER_SYNCED, PendingFileSync
-from cli.develop.older_nodes import require_outside_mounts
+from cli.develop.older_nodes import find_changed_mounts
 from cli.develop.targets import FileSyncTarget
 from cli.names.older_managers import is_older_manager_error
 from cli.terminal.frames import StdioFrameDecoder
 from common.aio.backoff import Backoff
+from common.protocol.synced_files import REPLICATED_VOLUMES_HEADER
 
 if TYPE_CHECKING:
     from common.responses.services import SyncRecordedJson
@@ -57,7 +59,7 @@ class ContainerFileSyncer:
         self._first_synced_at = -math.inf  # when the container first received its files
         self._client, self._id, self._name, self._report = client, target.container, name, report
         self._is_remote = is_remote
-        self._has_warned = False
+        self._warnings: set[str] = set()
         self._thread: Thread | None = None
         self._backoff, self._retry_at = Backoff(1.0, 10.0), 0.0
 
@@ -124,29 +126,40 @@ class ContainerFileSyncer:
         path = object_path("containers", self._id, "archive")
         try:
             if removals:
-                self._client.post(f"{path}/remove", {"Paths": removals}, syncedVersion=version)
+                body = json.dumps({"Paths": removals}).encode()
+                self._send_changes("POST", f"{path}/remove", {"syncedVersion": version}, body, "application/json")
         except ApiError as error:
             if error.status >= 500:
                 raise
             self._report(f"{self._name}: failed to remove deleted files from the container: {error.reason}")
         if uploads:
             query = {"path": "/", "copyUIDGID": True, "keepLinks": True, "syncedVersion": version}
-            self._client.stream(
-                "PUT", path, query=query, body=_pack_files(uploads), content_type="application/x-tar"
-            ).close()
+            self._send_changes("PUT", path, query, _pack_files(uploads), "application/x-tar")
+
+    def _send_changes(
+        self, method: str, path: str, query: dict[str, Any], body: bytes | Iterator[bytes], content_type: str
+    ) -> None:
+        query = {**query, "syncReplicated": True}
+        with self._client.stream(method, path, query=query, body=body, content_type=content_type) as response:
+            volumes = response.headers.get(REPLICATED_VOLUMES_HEADER.lower(), "").split()
+        for volume in volumes:
+            self._warn_once(f"after a failover, `shoal up` cannot restore the files synced into volume {volume}")
 
     def _prepare_restore(self, files: Mapping[str, str]) -> int | None:
-        """Ensure that a deploy can undo the sync, and return the task's service version. Raises CliError."""
+        """Record the sync, or warn that a deploy cannot undo it, and return the task's service version. Raises CliError."""
         recorded = self._record_sync()
         if recorded is None or not recorded["RestoresMounts"]:
-            require_outside_mounts(self._client, self._id, files)
-        if recorded is not None:
-            return recorded["Version"]
+            for mount in sorted(find_changed_mounts(self._client, self._id, files)):
+                self._warn_once(f"a node runs an older release, so `shoal up` cannot restore the mount at {mount}")
+        if recorded is None:
+            self._warn_once(_UNRECORDED_WARNING)
+            return None
+        return recorded["Version"]
 
-        if not self._has_warned:
-            self._report(f"{self._name}: WARNING: {_UNRECORDED_WARNING}")
-        self._has_warned = True
-        return None
+    def _warn_once(self, text: str) -> None:
+        if text not in self._warnings:
+            self._report(f"{self._name}: WARNING: {text}")
+        self._warnings.add(text)
 
     def _record_sync(self) -> SyncRecordedJson | None:
         """Have the managers record the sync, so that the next deploy replaces the task. Return None if they are too old."""

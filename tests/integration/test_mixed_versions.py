@@ -148,7 +148,7 @@ volumes: {data: {}}
 """
 
 
-def test_remote_watch_refuses_only_the_mounts_that_an_old_node_cannot_restore() -> None:
+def test_remote_watch_warns_about_the_mounts_that_an_old_node_cannot_restore() -> None:
     # Lab hosts have their own /dev/shm.
     with booted_lab(managers=1, workers=0) as lab, TemporaryDirectory(dir="/dev/shm") as name:
         [node] = lab.hosts
@@ -160,10 +160,12 @@ def test_remote_watch_refuses_only_the_mounts_that_an_old_node_cannot_restore() 
             lab.cluster.until_running("watched_web", 1)
             write_project_file(directory, "src/code", "draft")
             lab.cluster.until(lambda: "1 file synced" in read_output(), "the container's own file is synced")
+            assert "cannot restore the mount" not in read_output()
             write_project_file(directory, "src/storage/page", "draft")
-            lab.cluster.until(lambda: "could not restore the mount at /data" in read_output(), "the edit is refused")
+            lab.cluster.until(lambda: read_output().count("1 file synced") == 2, "the mounted file is synced")
+            assert "cannot restore the mount at /data" in read_output()
 
-        assert run_in_task(node, "watched_web", "cat", "/data/page", "/app/code").split() == ["stored", "draft"]
+        assert run_in_task(node, "watched_web", "cat", "/data/page", "/app/code").split() == ["draft", "draft"]
 
 
 def test_network_doctor_finds_no_difference_between_versions(lab: VersionedLab) -> None:

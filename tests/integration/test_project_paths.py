@@ -426,15 +426,17 @@ def deploy_watched_volume(project: Project, volume: str) -> None:
     project.exec("web", "echo stored >/data/page")
 
 
-def test_watch_refuses_to_change_a_replicated_named_volume(project: Project):
+def test_watch_warns_about_a_replicated_named_volume(project: Project):
     deploy_watched_volume(project, "{x-shoal: {copies: 1}}")
-    refusal = f"cannot sync /data/page into replicated volume {project.name}_data"
+    warning = f"cannot restore the files synced into volume {project.name}_data"
 
     with running_watch(project.target.hosts[0].url, project.directory, "watch", "--no-up") as read_output:
         (project.directory / "src/page").unlink()
-        until(lambda: refusal in read_output(), "the deletion is refused")
+        until(lambda: warning in read_output(), "the deletion is reported")
         project.write({"src/page": "draft"})
-        until(lambda: read_output().count(refusal) == 2, "the edit is refused")
+        until(lambda: "draft" in project.exec("web", "cat /data/page || true"), "the edit is synced", every=0.5)
+        assert read_output().count(warning) == 1
+    deploy(project)
     assert project.exec("web", "cat /data/page").strip() == "stored"
 
 

@@ -21,13 +21,14 @@ from common.api import http
 from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import random_hex_id
 from common.model.container import ContainerConfig
+from common.protocol.synced_files import REPLICATED_VOLUMES_HEADER
 from worker.api.uploads import stream_request_body
 from worker.builder.changes import merge_commit_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.freezer import freeze_for_commit
-from worker.engine.synced_mounts import SyncedMounts, is_persistent_mount, list_archive_changes
+from worker.engine.synced_mounts import SyncedMounts, SyncOptions, is_persistent_mount, list_archive_changes
 from worker.host.events import EventBus
 from worker.host.userns import user_namespace_path
 from worker.images.job_types import ContainerRoot, GetArchiveJob, PutArchiveJob, RemovePathsJob, RootBind, StatPathJob
@@ -103,7 +104,8 @@ class _PathEndpoints:
 
     async def put(self, request: web.Request) -> web.Response:
         container, path = self._container_and_path(request)
-        synced_version = _read_synced_version(request, container)
+        sync = _read_sync_options(request, container)
+        replicated: set[str] = set()
 
         async def chunks() -> AsyncIterator[bytes]:
             async for chunk in stream_request_body(request):
@@ -117,7 +119,7 @@ class _PathEndpoints:
                 owner = (user.uid, user.gid)
             job = PutArchiveJob(
                 do="put",
-                frames=synced_version is None,
+                frames=sync is None,
                 path=path,
                 owner=owner,
                 keep_kind=http.query_bool(request, "noOverwriteDirNonDir"),
@@ -125,16 +127,16 @@ class _PathEndpoints:
                 **view,
             )
             with _annotate_not_found(request, container):
-                if synced_version is None:
+                if sync is None:
                     await run_subprocess_job(job, chunks())
                 else:
-                    await self._record_and_put(container, job, chunks(), synced_version)
+                    replicated = await self._record_and_put(container, job, chunks(), sync)
         self._events.publish("container", "extract-to-dir", container.id, {**container.event_attributes, "path": path})
-        return http.empty_response(200)
+        return _report_replicated_volumes(http.empty_response(200), replicated)
 
     async def _record_and_put(
-        self, container: Container, job: PutArchiveJob, chunks: AsyncIterator[bytes], version: int
-    ) -> None:
+        self, container: Container, job: PutArchiveJob, chunks: AsyncIterator[bytes], sync: SyncOptions
+    ) -> set[str]:
         """Receive the whole archive first, so that a client that is killed leaves no half-written file."""
         with translate_disk_full("the synced files"), self._synced_mounts.create_upload_file() as archive:
             async for chunk in chunks:
@@ -142,26 +144,28 @@ class _PathEndpoints:
             await run_in_thread_shielded(archive.flush)
 
             changes = await run_in_thread_shielded(list_archive_changes, archive, job["path"])
-            async with self._synced_mounts.recording(container, job["root"], changes, version):
+            async with self._synced_mounts.recording(container, job["root"], changes, sync) as replicated:
                 await await_shielded(run_subprocess_job(job, Path(f"/proc/self/fd/{archive.fileno()}")))
+        return replicated
 
     async def remove(self, request: web.Request) -> web.Response:
         """Remove paths from a container. This is a Shoal extension: Docker has to run a command in the container."""
         container = self._containers.get(request.match_info["id"])
-        synced_version = _read_synced_version(request, container)
+        sync = _read_sync_options(request, container)
+        replicated: set[str] = set()
         body = await http.read_json(request, _RemovePathsRequest)
 
         async def paths() -> AsyncIterator[bytes]:
             yield msgspec.json.encode(body.paths)
 
         async with _container_root(self._images, self._volumes, container) as view, AsyncExitStack() as stack:
-            if synced_version is not None:
+            if sync is not None:
                 changes = dict.fromkeys(body.paths, ABSENT)
-                await stack.enter_async_context(
-                    self._synced_mounts.recording(container, view["root"], changes, synced_version)
+                replicated = await stack.enter_async_context(
+                    self._synced_mounts.recording(container, view["root"], changes, sync)
                 )
             await run_subprocess_job(RemovePathsJob(do="remove", **view), paths())
-        return http.empty_response()
+        return _report_replicated_volumes(http.empty_response(), replicated)
 
     def _container_and_path(self, request: web.Request) -> tuple[Container, str]:
         container = self._containers.get(request.match_info["id"])
@@ -171,14 +175,20 @@ class _PathEndpoints:
         return container, path
 
 
-def _read_synced_version(request: web.Request, container: Container) -> int | None:
-    """Return the service version under which a remote `watch` wants its changes to mounts recorded, if there can be any."""
+def _read_sync_options(request: web.Request, container: Container) -> SyncOptions | None:
+    """Return how a remote `watch` wants its changes to mounts recorded, if there can be any."""
     text = request.query.get("syncedVersion")
     if text is None or not any(map(is_persistent_mount, container.record.mounts)):
         return None
     if not (text.isascii() and text.isdigit() and len(text) < 20):
         raise InvalidArgument(f"invalid syncedVersion {text!r}: must be a number")
-    return int(text)
+    return SyncOptions(int(text), http.query_bool(request, "syncReplicated"))
+
+
+def _report_replicated_volumes(response: web.Response, volumes: set[str]) -> web.Response:
+    if volumes:
+        response.headers[REPLICATED_VOLUMES_HEADER] = " ".join(sorted(volumes))
+    return response
 
 
 class _RootfsEndpoints:

@@ -2,7 +2,7 @@
 
 Each sync is journaled first (worker/volumes/sync_journal.py), under the version of the task's service. The files are restored before a
 task of another version starts. The managers ensure that the next deploy creates one (manager/api/synced_files.py). A named volume's
-journal is not replicated, so its files are also restored before a move, and a volume that can fail over accepts no syncs.
+journal is not replicated, so its files are also restored before a move, but not after a failover, which `watch` warns about.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 import structlog
 
@@ -48,6 +48,13 @@ _PERSISTENT_MOUNT_TYPES = ("volume", "bind")
 log = structlog.get_logger()
 
 
+class SyncOptions(NamedTuple):
+    """Holds the version of the task's service, and whether the sync is allowed to change volumes that can fail over."""
+
+    version: int
+    allows_replicated: bool
+
+
 class SyncedMounts:
     """`directory` holds the journals of bind mounts, and uploads in progress. `can_fail_over` takes a volume's name."""
 
@@ -63,21 +70,25 @@ class SyncedMounts:
 
     @asynccontextmanager
     async def recording(
-        self, container: Container, root: str, changes: Mapping[str, FileState], version: int
-    ) -> AsyncIterator[None]:
+        self, container: Container, root: str, changes: Mapping[str, FileState], options: SyncOptions
+    ) -> AsyncIterator[set[str]]:
         """Journal the changes that the block makes to the container's paths. Raises Conflict, NoSpace and Unavailable.
 
-        `root` is the container's root directory, and the caller has acquired its volumes.
+        `root` is the container's root directory, and the caller has acquired its volumes. This yields the changed volumes whose
+        journal a failover would lose.
         """
         async with self._lock:
             try:
                 with translate_disk_full("the files that watch replaces"):
-                    await run_in_thread_shielded(self._record, container, root, changes, version)
+                    replicated = await run_in_thread_shielded(self._record, container, root, changes, options)
             except OSError as error:
                 raise Unavailable(f"cannot save the files that watch would replace: {error}") from None
-            yield
+            yield replicated
 
-    def _record(self, container: Container, root: str, changes: Mapping[str, FileState], version: int) -> None:
+    def _record(
+        self, container: Container, root: str, changes: Mapping[str, FileState], options: SyncOptions
+    ) -> set[str]:
+        replicated = set()
         by_directory: dict[JournaledDirectory, dict[str, FileState]] = {}
         journaled = [point for point in container.record.mounts if self._is_writable_directory(point)]
         for path, state in _resolve_paths(root, changes):
@@ -86,24 +97,20 @@ class SyncedMounts:
 
             point = _find_mount(container, path)
             if point and point in journaled:
-                self._require_lasting_journal(path, point)
+                if self._can_lose_journal(point):
+                    _require_replicated_allowed(path, point, options)
+                    replicated.add(point.name)
                 name = posixpath.normpath(posixpath.join(point.subpath, posixpath.relpath(path, point.destination)))
                 by_directory.setdefault(self._locate(point), {})[name] = state
 
+        service = container.labels.get(SERVICE_NAME_LABEL, "")
         for directory, names in by_directory.items():
-            record_sync(
-                directory, names, container.labels.get(SERVICE_NAME_LABEL, ""), _tag_version(container, version)
-            )
+            record_sync(directory, names, service, _tag_version(container, options.version))
+        return replicated
 
-    def _require_lasting_journal(self, path: str, point: MountPoint) -> None:
-        """Raise Conflict if a failover would keep the synced file and lose its original."""
-        if point.type != "volume" or PATH_KIND_LABEL in point.labels:
-            return
-        if self._can_fail_over(point.name):
-            raise Conflict(
-                f"cannot sync {path} into replicated volume {point.name}, because `shoal up` could not restore it after "
-                "a failover: add it to the watch rule's `ignore` and restart watch, or copy it with `shoal cp`"
-            )
+    def _can_lose_journal(self, point: MountPoint) -> bool:
+        """Return whether a failover would keep a synced file and lose its original."""
+        return point.type == "volume" and PATH_KIND_LABEL not in point.labels and self._can_fail_over(point.name)
 
     def _is_writable_directory(self, point: MountPoint) -> bool:
         """A mounted file needs no journal: a sync replaces its mount point in the container, and never its source."""
@@ -195,6 +202,15 @@ def _tag_version(container: Container, version: int | None) -> str:
 def _find_mount(container: Container, path: str) -> MountPoint | None:
     around = (point for point in container.record.mounts if _is_within(path, point.destination))
     return max(around, key=lambda point: len(point.destination), default=None)
+
+
+def _require_replicated_allowed(path: str, point: MountPoint, options: SyncOptions) -> None:
+    """Raise Conflict for a client of 0.5.0, which would not warn."""
+    if not options.allows_replicated:
+        raise Conflict(
+            f"cannot sync {path} into replicated volume {point.name}, because `shoal up` could not restore it after "
+            "a failover: upgrade your client, or add it to the watch rule's `ignore` and restart watch"
+        )
 
 
 def _require_no_mount_within(path: str, points: list[MountPoint]) -> None:
