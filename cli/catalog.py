@@ -287,6 +287,7 @@ COMPOSE = {
     "cp": CommandEntry(f"{_COMPOSE}.containers:cp", "Copy files between a service and the local filesystem"),
     "create": CommandEntry(f"{_COMPOSE}.lifecycle:create", "Deploy services without starting them"),
     "down": CommandEntry(f"{_STACK}.down:down", "Stop and remove what `shoal up` deployed"),
+    "events": CommandEntry(f"{_COMPOSE}.events:events", "Stream the events of the services' containers"),
     "exec": CommandEntry(f"{_COMPOSE}.containers:execute", "Run a command in a running task of a service"),
     "images": CommandEntry(f"{_COMPOSE}.info:images", "List the images of the services' containers"),
     "kill": CommandEntry(f"{_COMPOSE}.lifecycle:kill", "Kill services, or send them a signal"),
@@ -307,6 +308,7 @@ COMPOSE = {
     "unpause": CommandEntry(f"{_COMPOSE}.lifecycle:unpause", "Resume the paused containers of services"),
     "up": CommandEntry(f"{_STACK}.up:up", "Build and deploy a compose project, and follow its logs"),
     "version": CommandEntry(f"{_COMPOSE}.info:version", "Show the version of Docker Compose that Shoal reports"),
+    "volumes": CommandEntry(f"{_COMPOSE}.volumes:volumes", "List the volumes of deployed services on all nodes"),
     "wait": CommandEntry(f"{_COMPOSE}.lifecycle:wait", "Wait for services to exit"),
     "watch": CommandEntry(f"{_STACK}.watch:watch", "Watch files and sync changes to running tasks"),
 }

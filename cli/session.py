@@ -32,6 +32,7 @@ class CliSession:
         self.connection_options = connection_options
         self.debug = debug
         self.project_flags = ProjectFlags()  # the options that followed `shoal compose`
+        self.fallback_project_name = ""  # like -p, but only if there is no compose file
         self.has_announced_target = False
         self._endpoint: Endpoint | None = None
         self._client = client

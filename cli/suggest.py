@@ -13,7 +13,6 @@ from common.text.suggest import closest_match
 _PROGRAM_NAMES = ("docker", "shoal")  # typed before the command out of habit
 _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
-    "shoal compose events": ["shoal events"],
     "shoal compose push": ["shoal compose build"],
     "shoal config set": ["shoal env set", "shoal config create"],
     "shoal deploy": ["shoal up"],
@@ -36,6 +35,8 @@ _MAX_SUGGESTIONS = 3
 
 def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: Sequence[str]) -> str:
     """Return the error message for args[0], which is not a command in `table`."""
+    if message := _describe_unsupported(path, args[0]):
+        return message
     name = _COMMAND_ALIASES.get(args[0], args[0])
     if table is ROOT and name == "docker-compose":
         return f"unknown command: {path} {name}. Did you mean `shoal compose`?"
@@ -48,6 +49,12 @@ def unknown_command_message(path: str, table: Mapping[str, CommandEntry], args: 
         return f"unknown command: {path} {args[0]}. Did you mean {' or '.join(f'`{match}`' for match in matches)}?"
     closest = REGISTRY_COMMANDS.current_name(closest_match(name, table))
     return f"unknown command: {path} {name}" + (f". Did you mean {closest!r}?" if closest else "")
+
+
+def _describe_unsupported(path: str, name: str) -> str:
+    from cli.compose.unsupported import describe_unsupported  # every command imports this module
+
+    return describe_unsupported(path, name)
 
 
 def _matching_commands(name: str) -> list[str]:
@@ -72,6 +79,8 @@ def closest_option(name: str, options: Collection[str]) -> str:
 
 
 def unknown_option_message(ctx: click.Context, name: str, args: Sequence[str]) -> str:
+    if message := _describe_unsupported(ctx.command_path, name):
+        return message
     if isinstance(ctx.command, click.Group) and (owner := command_for_misplaced_option(name, args)):
         return f"{name} is an option of `shoal {owner}`: put it after the command name"
     options = [option for parameter in ctx.command.get_params(ctx) for option in parameter.opts]

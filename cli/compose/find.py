@@ -149,7 +149,15 @@ class ProjectLoader:
         return self._merge_files(paths, self._read_variables(paths), interpolates=False)
 
     @reporting_compose_errors()
-    def load(self) -> ComposeProject:
+    def load_uninterpolated(self) -> ComposeProject:
+        """Return all services as they are written, whatever their profiles."""
+        compose = self.preview()
+        for name in self._options.services:
+            _require_service(compose, name)
+        return ComposeProject(compose.name, compose, self._options.services, options=self._options)
+
+    @reporting_compose_errors()
+    def load(self, *, checks_dependencies: bool = True) -> ComposeProject:
         """Load the project, omitting services that no active profile enables."""
         paths, files_source = self._find_compose_files()
         variables = self._with_commit(self._read_variables(paths, warn_unset_variable), paths)
@@ -165,13 +173,13 @@ class ProjectLoader:
                 ",".join(options.profiles) or compose.env.get("COMPOSE_PROFILES", ""),
                 *service_profiles(compose, options.services),
             ]
-            compose, inactive = apply_profiles(compose, ",".join(profiles))
+            compose, inactive = apply_profiles(compose, ",".join(profiles), checks_dependencies=checks_dependencies)
             compose = apply_scale_overrides(compose, options.scales)
             ignore_orphans = as_bool(compose.env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
             only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
         return ComposeProject(
             _validate_project_name(compose.name),
-            compose,
+            compose.with_selection(only) if only else compose,
             only,
             inactive,
             keep_orphans=not options.name and _is_named_after(compose.name, compose.directory),
@@ -259,6 +267,17 @@ def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str
 def project_name(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> str:
     """Return the project name without validating the file, so that a missing or invalid file cannot block stack removal."""
     return ProjectLoader(options, shell).find_name(exit_code=1)
+
+
+def has_compose_file(options: ComposeProjectOptions) -> bool:
+    """Return whether the options, COMPOSE_FILE or the working directory name any file. Raises CliError."""
+    try:
+        ProjectLoader(options).find_files()
+    except CliError as error:
+        if error.exit_code != EXIT_NO_COMPOSE_FILE:
+            raise
+        return False
+    return True
 
 
 def _relative_file_name(path: str, directory: str) -> str:

@@ -73,13 +73,14 @@ def request_start(client: DaemonClient, services: list[Service], *, run_skipped:
     return [service for service in services if service["ID"] not in response["Skipped"]]
 
 
-def start_services_and_wait(client: DaemonClient, services: Iterable[Service]) -> None:
+def start_services_and_wait(client: DaemonClient, services: Iterable[Service], timeout: int = 0) -> None:
     services = _without_one_offs(services)
-    wait_until_started(client, request_start(client, services, run_skipped=len(services) == 1))
+    wait_until_started(client, request_start(client, services, run_skipped=len(services) == 1), timeout)
 
 
-def wait_until_started(client: DaemonClient, services: list[Service]) -> None:
-    """Wait until the services are healthy. Raises CliError if one fails, or is stopped or removed."""
+def wait_until_started(client: DaemonClient, services: list[Service], timeout: int = 0) -> None:
+    """Wait until the services are healthy. Raises CliError if one fails, is stopped or removed, or exceeds `timeout` seconds."""
+    deadline = client.clock.monotonic() + timeout
     for service, health in _watch_unsettled(client, sort_by_dependencies(services), stopped=False):
         name = service["Spec"]["Name"]
         if service.get("Stopped"):
@@ -90,6 +91,8 @@ def wait_until_started(client: DaemonClient, services: list[Service]) -> None:
         )
         if not is_temporary or health.awaits_approval:
             raise CliError(f"service {name} was started but is not running: {health.reason}")
+        if timeout and client.clock.monotonic() > deadline:
+            raise CliError(f"timed out after {timeout}s waiting for service {name}: {health.summary}")
 
 
 def _watch_unsettled(

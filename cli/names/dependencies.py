@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 from cli.names.services import Service, service_stack_name
 from common.compose.service_names import cluster_service_name
@@ -40,7 +41,33 @@ def find_dependents(services: Iterable[Service], candidates: Iterable[Service]) 
     return dependents
 
 
-def _dependency_names(service: Service) -> list[str]:
+def find_dependencies(
+    services: Iterable[Service], candidates: Iterable[Service], *, only_blocking: bool
+) -> list[Service]:
+    """Return the other `candidates` that `services` depend on, directly or indirectly.
+
+    `only_blocking` omits optional dependencies and migrations, without which a service that has run before can start.
+    """
+    pending = [*services]
+    unvisited = {candidate["Spec"]["Name"]: candidate for candidate in candidates}
+    for service in pending:
+        unvisited.pop(service["Spec"]["Name"], None)
+
+    dependencies = []
+    while pending:
+        names = _dependency_names(pending.pop(), only_blocking=only_blocking)
+        found = [unvisited.pop(name) for name in names if name in unvisited]
+        dependencies += found
+        pending += found
+    return dependencies
+
+
+def _is_blocking(dependency: Mapping[str, Any]) -> bool:
+    return bool(dependency.get("Required", True)) and dependency.get("Condition") != "completed"
+
+
+def _dependency_names(service: Service, *, only_blocking: bool = False) -> list[str]:
     stack = service_stack_name(service)
-    keys = [dependency["Service"] for dependency in service["Spec"].get("DependsOn") or ()]
+    dependencies = service["Spec"].get("DependsOn") or ()
+    keys = [dependency["Service"] for dependency in dependencies if _is_blocking(dependency) or not only_blocking]
     return [cluster_service_name(stack, key) for key in keys] if stack else keys

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from cli.compose.find import ComposeProjectOptions
+from cli.compose.find import ComposeProjectOptions, has_compose_file
 from cli.flags.field import option_group
 from cli.flags.typed import read_options
 from cli.flags.types import OptionValueType
@@ -74,7 +74,7 @@ def project_options_from(session: CliSession, options: Mapping[str, Any]) -> Com
     """Combine a command's own options with those that followed `shoal compose`."""
     own = read_options(ProjectFlags, options)
     outer = session.project_flags
-    return ComposeProjectOptions(
+    combined = ComposeProjectOptions(
         files=(*outer.files, *own.files),
         name=own.project or outer.project,
         env_files=(*outer.env_files, *own.env_files),
@@ -83,3 +83,6 @@ def project_options_from(session: CliSession, options: Mapping[str, Any]) -> Com
         scales=own.scales,
         directory=own.project_directory or outer.project_directory,
     )
+    if session.fallback_project_name and not combined.name and not has_compose_file(combined):
+        return combined._replace(name=session.fallback_project_name)
+    return combined

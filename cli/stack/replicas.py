@@ -5,6 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.names.containers import running_tasks
+from cli.names.services import Service, compose_service_name
+
 Task = dict[str, Any]
 
 
@@ -21,6 +26,20 @@ def select_replica_tasks(tasks: Iterable[Task]) -> list[Task]:
         running = [task for task in history if task["Status"]["State"] in ("starting", "running")]
         selected += running or history[-1:]
     return selected
+
+
+def find_replica_tasks(client: DaemonClient, service: Service, index: int, *, include_exited: bool) -> list[Task]:
+    """Return the tasks of all replicas, or only of replica `index` if it is not 0. Raises CliError if there are none."""
+    if include_exited:
+        candidates = select_replica_tasks(client.get("/tasks", filters={"service": [service["ID"]]}))
+    else:
+        candidates = running_tasks(client, service)
+    tasks = [task for position, task in enumerate(candidates, 1) if index in (0, task.get("Slot") or position)]
+    if not tasks:
+        name = compose_service_name(service)
+        subject = f"replica {index} of service {name}" if index else f"service {name}"
+        raise CliError(f"{subject} is not running: run `shoal service ps {service['Spec']['Name']}` to see why")
+    return tasks
 
 
 def _has_container(task: Task) -> bool:

@@ -143,6 +143,7 @@ def _find_env_files(name: str, compose: MergedComposeFiles, inherited: Collectio
         path = compose.resolve_path(written)
         exists = recorded.get(written) is not None or os.path.exists(path)
         is_required = as_bool(entry.get("required", True), f"{where}.required")
+        is_required = is_required and name not in compose.unselected_services
         file = written if written in recorded else env_file_name(path, compose.directory)
         is_imported = bool(variables_of_file(stored.values, file))
         supplied = supply_env_file(stored.values, file, () if exists else inherited)

@@ -6,7 +6,7 @@ Defaults can be nested, as in ${NAME:-${OTHER:-x}}. Any other dollar sign is lit
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from common.compose.errors import ComposeError
@@ -56,6 +56,42 @@ def referenced_variables(value: Any) -> set[str]:
     if isinstance(value, dict):
         value = [*value.values()]
     return {name for item in value for name in referenced_variables(item)} if isinstance(value, list) else set()
+
+
+class VariableReference(NamedTuple):
+    """Describes how the files use a variable. `alternate` is the text that replaces it if it is set."""
+
+    name: str
+    is_required: bool = False
+    default: str = ""
+    alternate: str = ""
+
+
+def describe_variables(value: Any) -> list[VariableReference]:
+    """Return one entry for each variable in `value`, combining its uses."""
+    found = {name: VariableReference(name) for name in referenced_variables(value)}
+    for name, operator, text in _find_operators(value):
+        if operator == "?":
+            found[name] = found[name]._replace(is_required=True)
+        elif operator == "-":
+            found[name] = found[name]._replace(default=text)
+        else:
+            found[name] = found[name]._replace(alternate=text)
+    return [*found.values()]
+
+
+def _find_operators(value: Any) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the operator without its colon, and the operand of each ${NAME:-operand} and the like."""
+    if isinstance(value, dict):
+        value = [*value.values()]
+    if isinstance(value, list):
+        for item in value:
+            yield from _find_operators(item)
+    elif isinstance(value, str):
+        for start in _START.finditer(value):
+            match = _NAME.match(value, start.end())
+            if start["brace"] and match and match[2]:
+                yield match[1], match[2][-1], value[match.end() : _find_closing_brace(value, start.end())]
 
 
 def escape_dollars(value: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from copy import copy
 from functools import cache, cached_property
@@ -79,6 +79,7 @@ class MergedComposeFiles:
         self.variables = variables or ProjectVariables()
         self.sections = sections
         self.declared_services = sections.get("services", {})  # including those that `with_services` leaves out
+        self.unselected_services: Collection[str] = ()  # the command leaves them alone, so their env files are optional
         self.extension = extension or {}  # the top-level x-shoal
         self.directory = directory
         self.name = name
@@ -91,6 +92,11 @@ class MergedComposeFiles:
 
     def with_services(self, services: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         return self.with_sections(services=services)
+
+    def with_selection(self, names: Collection[str]) -> MergedComposeFiles:
+        clone = copy(self)
+        clone.unselected_services = self["services"].keys() - set(names)
+        return clone
 
     def with_sections(self, **sections: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         clone = copy(self)

@@ -53,7 +53,9 @@ def legacy_normalized_services(
     return services
 
 
-def apply_profiles(compose: MergedComposeFiles, profiles: str) -> tuple[MergedComposeFiles, list[str]]:
+def apply_profiles(
+    compose: MergedComposeFiles, profiles: str, *, checks_dependencies: bool = True
+) -> tuple[MergedComposeFiles, list[str]]:
     """Remove the services that `profiles` ("a, b", or "*" for all) does not enable. Return the result and the removed names."""
     enabled = [profile.strip() for profile in profiles.split(",")]
     by_service = {
@@ -66,7 +68,7 @@ def apply_profiles(compose: MergedComposeFiles, profiles: str) -> tuple[MergedCo
         if declared and "*" not in enabled and set(declared).isdisjoint(enabled)
     ]
     services = {name: service for name, service in compose["services"].items() if name not in disabled}
-    if compose.compose_mode:
+    if compose.compose_mode and checks_dependencies:
         for name, service in services.items():
             check_dependencies(service, compose["services"], disabled, f"services.{name}")
     return compose.with_services(

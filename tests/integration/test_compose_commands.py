@@ -131,6 +131,25 @@ def test_logs_and_ps_default_to_the_project(shop: Project) -> None:
     ]
 
 
+def test_volumes_events_and_replica_logs_select_services(shop: Project) -> None:
+    until(lambda: shop.output("compose", "volumes", "-q") == "shop_data\n", "the node has reported the volume")
+    assert shop.output("compose", "volumes", "-q", "db") == ""
+    assert shop.output("compose", "logs", "--index", "1", "db").split() == ["db.1", "|", "db", "here"]
+
+    shop.output("compose", "exec", "db", "true")
+    shop.output("compose", "exec", "web", "true")
+    lines = shop.output("compose", "events", "--json", "--since", "1h", "--until", "0s", "db", user="vera")
+    assert {json.loads(line)["service"] for line in lines.splitlines()} == {"db"}
+
+
+def test_up_of_a_service_ignores_the_missing_env_file_of_another(shop: Project) -> None:
+    (shop.directory / "missing.yaml").write_text("services: {web: {env_file: missing.env}}")
+    before = shop.output("compose", "ps", "-q")
+    shop.output("compose", "-f", "compose.yaml", "-f", "missing.yaml", "up", "-dy", "db")
+    shop.output("compose", "up", "-dy")
+    assert shop.output("compose", "ps", "-q") == before
+
+
 def test_stop_start_and_force_recreate(shop: Project) -> None:
     assert shop.output("stop") == "shop\n"
     shop.output("compose", "up", "-d", "--no-deps", "web")

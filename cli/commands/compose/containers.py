@@ -25,13 +25,13 @@ from cli.flags.field import option_group
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
 from cli.flags.typed import read_options
 from cli.names.arguments import name_argument, names_argument
-from cli.names.containers import running_tasks, task_container_id
+from cli.names.containers import task_container_id
 from cli.names.services import Service, compose_service_name
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.prompt import is_interactive
 from cli.stack.current import announce_remote_project, current_project_name, find_project_services
-from cli.stack.replicas import select_replica_tasks
+from cli.stack.replicas import find_replica_tasks, select_replica_tasks
 from cli.terminal.tty import check_stdin_is_tty
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 
@@ -222,13 +222,4 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
 def _find_containers(session: CliSession, name: str, index: int, *, include_exited: bool = False) -> list[str]:
     """Return the IDs of a service's containers, or only that of replica `index`. Raises CliError if there are none."""
     (service,) = find_project_services(session, [name])
-    if include_exited:
-        candidates = select_replica_tasks(session.client.get("/tasks", filters={"service": [service["ID"]]}))
-    else:
-        candidates = running_tasks(session.client, service)
-    tasks = enumerate(candidates, 1)
-    containers = [task_container_id(task) for position, task in tasks if index in (0, task.get("Slot") or position)]
-    if not containers:
-        subject = f"replica {index} of service {name}" if index else f"service {name}"
-        raise CliError(f"{subject} is not running: run `shoal service ps {service['Spec']['Name']}` to see why")
-    return containers
+    return [*map(task_container_id, find_replica_tasks(session.client, service, index, include_exited=include_exited))]

@@ -14,6 +14,9 @@ from cli.session import CliSession, ProjectFlags
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE
 from cli.stack.options import project_options
 
+COMPOSE_VERSION = "2.40.3"  # the last 2.x release: installers check for a minimum, and many also for a leading "2."
+VERSION_LINE = f"Docker Compose version v{COMPOSE_VERSION} (emulated by Shoal)"
+
 progress_option = click.option(
     "--progress", type=click.Choice(("auto", "tty", "plain", "quiet")), help="How to show progress (default auto)"
 )
@@ -43,9 +46,11 @@ def set_progress_mode(mode: str | None) -> None:
     expose_value=False,
     help="Accepted for compatibility: nodes limit their own work",
 )
+@click.version_option(COMPOSE_VERSION, "-v", "--version", message=VERSION_LINE, help="Same as `shoal compose version`")
 @click.pass_obj
 def options(session: CliSession, /, ansi: str | None, no_ansi: bool, progress: str | None, **given: Any) -> None:
     if ansi or no_ansi:
         os.environ[ANSI_VARIABLE] = ansi or "never"
     set_progress_mode(progress)
     session.project_flags = read_options(ProjectFlags, given)
+    session.fallback_project_name = os.environ.get("COMPOSE_PROJECT_NAME", "")

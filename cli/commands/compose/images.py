@@ -19,7 +19,7 @@ from cli.pull import pull_image
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.build.config import plan_builds
-from cli.stack.build.images import build_project_images
+from cli.stack.build.images import build_project_images, has_local_image
 from cli.stack.build.inputs import BuildInputs
 from cli.stack.build.records import record_builds
 from cli.stack.checkout.shared_images import find_image_building_services
@@ -94,6 +94,14 @@ def build_services(
 @click.option("--ignore-buildable", is_flag=True, help="Accepted for compatibility: built images are never pulled")
 @click.option("--ignore-pull-failures", is_flag=True, help="Continue if an image cannot be pulled")
 @click.option("--include-deps", is_flag=True, help="Also pull the images of the services that these depend on")
+@click.option(
+    "--parallel",
+    "--no-parallel",
+    is_flag=True,
+    hidden=True,
+    help="Accepted for compatibility: Compose ignores them too",
+)
+@click.option("--policy", type=click.Choice(("always", "missing")), help="Override the pull_policy of the services")
 @no_progress_option
 @names_argument("SERVICE", required=False)
 @click.pass_obj
@@ -102,6 +110,7 @@ def pull(
     /,
     ignore_pull_failures: bool,
     include_deps: bool,
+    policy: str | None,
     quiet: bool,
     names: Sequence[str],
     **_: object,
@@ -109,15 +118,25 @@ def pull(
     """Pulls to the node that you are connected to. Other nodes pull an image when they start a task."""
     project = load_current_project(session, names)
     project = project if include_deps else project._replace(only=project.options.services)
-    pull_services(session, project, quiet=quiet, ignore_failures=ignore_pull_failures)
+    pull_services(session, project, quiet=quiet, ignore_failures=ignore_pull_failures, policy=policy)
 
 
-def pull_services(session: CliSession, project: ComposeProject, *, quiet: bool, ignore_failures: bool = False) -> None:
+def pull_services(
+    session: CliSession,
+    project: ComposeProject,
+    *,
+    quiet: bool,
+    ignore_failures: bool = False,
+    policy: str | None = None,
+) -> None:
     """Pull the selected services' images, except those that the project builds or that `pull_policy` excludes."""
     services, shared = project.compose["services"], find_image_building_services(project)
     selected = (services[name] for name in project.only or services if name not in shared)
-    images = (s.get("image") for s in selected if not s.get("build") and s.get("pull_policy") != "never")
+    images = (s.get("image") for s in selected if not s.get("build") and (policy or s.get("pull_policy")) != "never")
+    node = DeployTargetNode(session.client)
     for image in dict.fromkeys(map(str, filter(None, images))):
+        if policy == "missing" and has_local_image(node, image):
+            continue
         repository, tag = split_image_reference(image)
         try:
             pull_image(session.client, repository, tag or "latest", quiet=quiet)

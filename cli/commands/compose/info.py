@@ -10,6 +10,7 @@ import click
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.commands.compose.containers import index_option, list_project_containers
+from cli.commands.compose.group import COMPOSE_VERSION, VERSION_LINE
 from cli.commands.container.port import service_port_bindings
 from cli.commands.container.stats import StatsCollector, print_stats
 from cli.escape import echo
@@ -25,7 +26,6 @@ from common.compose.names import STACK_LABEL
 from common.notation.references import split_image_reference
 from common.text.addresses import join_host_port
 
-COMPOSE_VERSION = "2.40.3"  # the last 2.x release: installers check for a minimum, and many also for a leading "2."
 _format_option = click.option(
     "--format", "form", type=click.Choice(("table", "json")), default="table", help="Output format"
 )
@@ -41,7 +41,7 @@ def version(form: str, short: bool) -> None:
     elif form == "json":
         print(json.dumps({"version": f"v{COMPOSE_VERSION}"}))
     else:
-        print(f"Docker Compose version v{COMPOSE_VERSION} (emulated by Shoal)")
+        print(VERSION_LINE)
 
 
 @click.command(cls=ShoalCommand)

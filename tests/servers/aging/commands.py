@@ -23,6 +23,7 @@ INTERNAL_ERROR = re.compile(r"internal error|Traceback \(most recent call last\)
 READ_ONLY_COMMANDS = (
     "cluster backup-schedule show",
     "compose config --stored",
+    "compose events --since 1h --until 0s",
     "compose images",
     "compose logs --tail 5",
     "compose ls",
@@ -31,6 +32,7 @@ READ_ONLY_COMMANDS = (
     "compose stats --no-stream",
     "compose top",
     "compose version",
+    "compose volumes",
     "config inspect --pretty {configs}",
     "config ls",
     "container diff {container}",

@@ -339,9 +339,11 @@ class StackUser:
         self.checks.eventually(lambda: roles.isdisjoint(each.role for each in self.checks.servers()), "stop-finishes")
 
     def do_start(self, scope: str) -> None:
-        before = self._stopped_roles() if self._interruption else None
+        before = self._stopped_roles()
         roles = self._compose("start", scope)
-        if not self._interruption or self._stopped_roles() != before:
+        started = before - self._stopped_roles()
+        self.checks.stopped -= started & {"db"}  # as a dependency
+        if not self._interruption or started & roles:
             self.checks.stopped -= roles
         if scope == "web" and "migrate" in self.checks.stopped and self._awaits_stopped_dependency():
             self._interruption = None

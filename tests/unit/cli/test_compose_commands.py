@@ -5,15 +5,20 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from cli.api.urls import stack_api_path
+from cli.api.clock import Clock
+from cli.api.urls import image_api_path, stack_api_path
 from cli.commands.compose import images
 from cli.compose.find import ComposeProjectOptions, load_compose_project
+from cli.compose.unsupported import ALTERNATIVES
 from cli.main import run_command_line
+from cli.names import actions
+from cli.service.health import ServiceHealth
 from cli.show.status_area import StatusLines
 from cli.show.style import ANSI_VARIABLE, PROGRESS_VARIABLE, should_use_color
 from cli.stack.build.config import plan_builds
@@ -137,6 +142,8 @@ def test_pull_flag_overrides_the_policy_of_pulled_images(policy: str, expected: 
         ("compose down wbe", "no such service in stack shop: wbe"),
         ("compose down --rmi all web", "cannot be combined with service names"),
         ("compose port web 80", "service web does not publish port 80/tcp"),
+        ("compose logs --index 1", "--index requires exactly one service"),
+        ("compose logs --index 2 web", "replica 2 of service web is not running"),
         ("build -t app", "--tag requires a build context"),
         ("pull -a", "require an image name"),
         ("start -a", "require the name of a container"),
@@ -268,3 +275,83 @@ def test_down_reports_why_a_volume_remains(
     daemon.responses["GET /volumes/shop_data"] = json_response({"Labels": labels})
     assert run_command_line(["down", "-v", "-p", "shop"]) == 0
     assert status in "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize("option", ["--version", "-v"])
+def test_version_option_prints_the_version(option: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command_line(["compose", option]) == 0
+    assert capsys.readouterr().out.startswith("Docker Compose version v2.")
+
+
+@pytest.mark.parametrize("key", ALTERNATIVES)
+def test_unsupported_commands_and_options_name_their_alternative(key: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command_line(["compose", *key.split()]) != 0
+    assert f"does not support {key.split()[-1]}: {ALTERNATIVES[key]}" in capsys.readouterr().err
+
+
+def test_dry_run_is_rejected_after_any_command(daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_command_line(["compose", "down", "--dry-run"]) == 125
+    assert "shoal compose down does not support --dry-run: run `shoal plan`" in capsys.readouterr().err
+    assert not daemon.lines
+
+
+def test_project_name_variable_replaces_a_missing_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "compose.yaml").unlink()
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "shop")
+    assert run_command_line(["compose", "stop", "wbe"]) == 1
+    assert "no such service in stack shop" in capsys.readouterr().err
+    assert run_command_line(["stop"]) == 1
+    assert "Missing argument" in capsys.readouterr().err
+
+
+def deploy(daemon: FakeDaemon, *, is_development: bool = False) -> None:
+    """Serve a stopped stack."""
+    dependencies = {
+        "web": [{"Service": "api"}, {"Service": "migrate", "Condition": "completed"}],
+        "api": [{"Service": "db"}, {"Service": "cache", "Required": False}],
+    }
+    services = [
+        {
+            "ID": key,
+            "Stopped": True,
+            "Spec": {"Name": f"shop_{key}", "Labels": {STACK_LABEL: "shop"}, "DependsOn": dependencies.get(key)},
+        }
+        for key in ("web", "api", "migrate", "db", "cache", "other")
+    ]
+    daemon.responses["GET /services"] = json_response(services)
+    daemon.responses["GET /info"] = json_response({"Development": is_development})
+    daemon.responses["POST /shoal/v1/cluster/services/start"] = json_response({"Skipped": []})
+
+
+@pytest.mark.parametrize(("is_development", "expected"), [(False, "api db web"), (True, "api cache db migrate web")])
+def test_start_includes_stopped_dependencies(
+    is_development: bool, expected: str, daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deploy(daemon, is_development=is_development)
+    monkeypatch.setattr(actions, "wait_until_started", lambda *_: None)
+    assert run_command_line(["compose", "start", "--wait", "web"]) == 0
+    requests = [json.loads(body) for line, body in daemon.requests if line.startswith("POST")]
+    assert sorted(id for request in requests for id in request["Services"]) == expected.split()
+
+
+def test_start_fails_after_its_wait_timeout(
+    daemon: FakeDaemon, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    deploy(daemon)
+    starting = ({"ID": "db", "Spec": {"Name": "shop_db"}}, ServiceHealth("changing", "", 1, 0, 0))
+    monkeypatch.setattr(actions, "fetch_service_health", lambda *_, **__: [starting])
+    ticks = count()
+    monkeypatch.setattr(Clock, "monotonic", lambda _: next(ticks))
+    monkeypatch.setattr(Clock, "sleep", lambda *_: None)
+    assert run_command_line(["compose", "start", "--wait-timeout", "30", "db"]) == 1
+    assert "timed out after 30s waiting for service shop_db" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("is_present", "pulls"), [(True, 0), (False, 1)])
+def test_pull_policy_missing_skips_present_images(is_present: bool, pulls: int, daemon: FakeDaemon) -> None:
+    if is_present:
+        daemon.responses[f"GET {image_api_path('postgres:16', 'json')}"] = json_response({})
+    assert run_command_line(["compose", "pull", "-q", "--policy", "missing", "--no-parallel"]) == 0
+    assert sum(line.startswith("POST") for line in daemon.lines) == pulls
