@@ -79,7 +79,6 @@ from manager.stacks.side_effects import with_side_effects
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variable_scope import record_shared_scope
-from manager.stacks.variables import read_variable_set, update_variables
 from manager.state import audit
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
@@ -269,8 +268,7 @@ class StacksApi(Endpoints):
         vault = self._context.vault
 
         def build(view: StoreView) -> PlannedDeploy:
-            variables = update_variables(name, read_variable_set(view, name, vault), update)
-            return plan_apply_variables(view, name, variables, vault, revision_author(update.author))
+            return plan_apply_variables(view, name, update, vault, revision_author(update.author))
 
         return await self._plan_or_apply(request, build)
 

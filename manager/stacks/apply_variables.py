@@ -14,6 +14,7 @@ from common.composefile.budget import ComposeExpansionBudget
 from common.errors import Conflict
 from common.model import Deployment, Service, ServiceSpec, Stack
 from common.model.stack import ROLLED_BACK
+from common.model.variables import VariablesUpdate
 from manager.stacks.live_specs import patch_live_specs
 from manager.stacks.no_start import without_starting_services
 from manager.stacks.partial_deploy import find_running_deployments, find_services_using, merge_deployments
@@ -33,7 +34,13 @@ from manager.stacks.variable_templates import (
     find_used_values,
     with_stored_values,
 )
-from manager.stacks.variables import VariableSet, read_stored_variables, store_variable_set
+from manager.stacks.variables import (
+    VariableSet,
+    read_stored_variables,
+    read_variable_set,
+    store_variable_set,
+    update_variables,
+)
 from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
 from manager.state.progress_lookup import find_running_revision, progress_in_revision
@@ -83,9 +90,11 @@ def find_unapplied_variables(view: StoreView, name: str, vault: Vault) -> set[st
 
 
 def plan_apply_variables(
-    view: StoreView, name: str, variables: VariableSet, vault: Vault, author: str
+    view: StoreView, name: str, update: VariablesUpdate, vault: Vault, author: str
 ) -> PlannedDeploy:
-    """Plan storing exactly `variables` and updating the services that they change. Raises Conflict, InvalidArgument."""
+    """Plan storing the update, and updating the services that any stored variable changes. Raises Conflict, InvalidArgument, NotFound."""
+    before = read_variable_set(view, name, vault)
+    variables = update_variables(name, before, update)
     storing = store_variable_set(view, name, variables, vault, author)
     stack = find_stack(view, name)
     if stack is None or not stack.revisions:
@@ -112,11 +121,23 @@ def plan_apply_variables(
     _check_definitions_recorded(stack, services)
     _check_dependencies_started(view, services)
     source = find_running_source(view, stack, deployment.only)
+    notes += _describe_pending_variables(names, update, before, variables)
     prepared = prepare_deployment(name, replace(deployment, source=source, notes=notes))
     note = f"variables {summarize_names(names)}"
     planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
     planned = without_starting_services(view, planned, _is_stopped)
     return planned._replace(changes=[*record_variables(planned.changes, names), *storing])
+
+
+def _describe_pending_variables(
+    applied: Collection[str], update: VariablesUpdate, before: VariableSet, after: VariableSet
+) -> list[str]:
+    """Return a note about the applied variables that an earlier command has changed. `env apply` alone asks for all of them."""
+    keys = {*update.values, *update.unset, *find_differences(before.values, after.values)}
+    pending = {*applied} - {split_variable_key(key)[1] for key in keys}
+    if not keys or not pending:
+        return []
+    return [f"This also deploys the pending changes of {', '.join(sorted(pending))}"]
 
 
 def _check_named_env_files(stack: Stack, running: Deployment, stored: Mapping[str, str]) -> None:
