@@ -20,7 +20,7 @@ def test_variables_guide_deploys_and_rotates_a_secret() -> None:
         reader.run(f"EDITOR='sed -i -n 1iAPI_KEY=first-key' sops edit --age {recipient} secrets.env")
         assert "API_KEY=ENC[" in reader.run("cat secrets.env")
 
-        reader.run_through("sops exec-env")
+        reader.run_through("sops decrypt")
         assert reader.run(READ_SECRET) == "first-key"
 
         reader.run_block("pass show", {"pass show gallery/api-key": "echo second-key"})
