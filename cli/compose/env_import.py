@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 from collections import ChainMap
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
 from cli.compose.diagnostics import reporting_compose_errors
+from cli.compose.env_lines import LineSources, order_lines
 from cli.escape import echo
 from common.compose.variables import (
+    DOTENV,
     LOCAL_ONLY_VARIABLES,
     MAX_VARIABLES,
     StoredVariables,
@@ -24,14 +26,17 @@ from common.composefile.dotenv import DotenvEntry, split_dotenv
 from common.composefile.interpolate import escape_dollars, interpolate, referenced_variables
 from common.composefile.reader import ProjectFileReader
 
+_ReplaceLine = Callable[[DotenvEntry], DotenvEntry | None]
+
 
 class UnsetReference(CliError):
     """Reports a reference to an unset variable without its name, which is often the rest of a password."""
 
 
 class _ExpandedLine(NamedTuple):
-    """Holds the values that a line's `text` was expanded with, and the plain keys of those that it follows."""
+    """Holds a line's value, the values that its `text` was expanded with, and the plain keys of those that it follows."""
 
+    value: str
     text: str
     inputs: dict[str, str]
     keys: dict[str, str]
@@ -44,7 +49,8 @@ class _ExpandedLine(NamedTuple):
 class ImportedFile:
     """Collects the values that stand in for the env file `name`, and their references to each other and to the `shared` variables.
 
-    Names are looked up in `outranking`, in earlier lines, in `fallback` and in `shared`, in that order.
+    Names are looked up in `outranking`, in earlier lines, in `fallback` and in `shared`, in that order. In the stack's .env, a later
+    line takes the place of the shared variable that it replaces (env_lines.py).
     """
 
     def __init__(
@@ -52,40 +58,48 @@ class ImportedFile:
     ) -> None:
         self.name = name
         self._shared = shared
-        self._values: dict[str, str] = {}
-        self._outranking = outranking
-        self._scope = ChainMap({**outranking}, self._values, {**fallback}, {**shared})
+        self._outranking = {**outranking}
+        self._fallback = {**fallback}
+        self._outer = {**shared, **fallback}
         self._lines: dict[str, _ExpandedLine] = {}
         self._budget = ComposeExpansionBudget()
 
     @property
     def values(self) -> dict[str, str]:
-        return {name: value for name, value in self._values.items() if name not in LOCAL_ONLY_VARIABLES}
+        return {name: line.value for name, line in self._lines.items() if name not in LOCAL_ONLY_VARIABLES}
 
     @property
     def unstorable_values(self) -> dict[str, str]:
-        return {name: value for name, value in self._values.items() if name in LOCAL_ONLY_VARIABLES}
+        return {name: line.value for name, line in self._lines.items() if name in LOCAL_ONLY_VARIABLES}
 
-    def add(self, entry: DotenvEntry) -> None:
-        """Add the next line. Raises UnsetReference, ComposeError."""
-        inputs = {name: self._scope[name] for name in entry.referenced_names if name in self._scope}
-        if entry.text is not None:
-            value = interpolate(entry.text, inputs, entry.where, on_unset=_reject_unset_variable, budget=self._budget)
-        elif inputs:
-            value = inputs[entry.name]
-        else:
-            raise UnsetReference(f"{entry.where}: expected NAME=VALUE, with quotes around a value of several lines")
+    def expand(self, entries: Sequence[DotenvEntry], replace_unset: _ReplaceLine | None = None) -> None:
+        """Expand the file's lines. Raises UnsetReference, ComposeError.
 
-        text = f"${{{entry.name}}}" if entry.text is None else entry.text
-        keys = {name: key for name in referenced_variables(text) & inputs.keys() if (key := self._find_key(name))}
-        self._lines[entry.name] = _ExpandedLine(text, inputs, keys)
-        self._values[entry.name] = value
-        self._detach_from(entry.name)
+        For a line that refers to an unset variable, `replace_unset` returns a literal one, or None to skip it.
+        """
+        names = {entry.name for entry in entries}
+        later_names = names - self._fallback.keys() if self.name in ("", DOTENV) else set()
+        sources = order_lines(entries, later_names)
+
+        lines: dict[int, _ExpandedLine] = {}
+        for index in sources:
+            own = {name: lines[source].value for name, source in sources[index].items() if source in lines}
+            try:
+                lines[index] = self._expand_line(entries[index], own)
+            except UnsetReference:
+                if replace_unset is None:
+                    raise
+                if literal := replace_unset(entries[index]):
+                    lines[index] = self._expand_line(literal, own)
+
+        last = {entries[index].name: index for index in sorted(lines)}
+        for name, index in last.items():
+            self._lines[name] = self._detach_replaced(lines[index], sources[index], last)
 
     def list_copied_names(self) -> list[str]:
         """Return the variables whose values were copied from outside the file and the stack."""
         copied = {name for line in self._lines.values() for name in line.inputs.keys() - line.keys.keys()}
-        return sorted(copied - self._values.keys())
+        return sorted(copied - self._lines.keys())
 
     def build_update(self, stored: StoredVariables) -> dict[str, Any]:
         """Return the JSON form of a VariablesUpdate. Warn if the managers cannot keep the references."""
@@ -101,22 +115,38 @@ class ImportedFile:
             )
         return update
 
-    def _find_key(self, name: str) -> str:
-        """Return the plain key of the stored variable that supplies `name` to the next line, or ""."""
-        value = self._scope[name]
+    def _expand_line(self, entry: DotenvEntry, own: dict[str, str]) -> _ExpandedLine:
+        """`own` has the values that other lines of the file supply."""
+        scope = ChainMap(self._outranking, own, self._outer)
+        inputs = {name: scope[name] for name in entry.referenced_names if name in scope}
+        if entry.text is not None:
+            value = interpolate(entry.text, inputs, entry.where, on_unset=_reject_unset_variable, budget=self._budget)
+        elif inputs:
+            value = inputs[entry.name]
+        else:
+            raise UnsetReference(f"{entry.where}: expected NAME=VALUE, with quotes around a value of several lines")
+
+        text = f"${{{entry.name}}}" if entry.text is None else entry.text
+        referenced = referenced_variables(text) & inputs.keys()
+        keys = {name: key for name in referenced if (key := self._find_key(name, inputs[name], own))}
+        return _ExpandedLine(value, text, inputs, keys)
+
+    def _find_key(self, name: str, value: str, own: Mapping[str, str]) -> str:
+        """Return the plain key of the stored variable that has supplied `value`, or ""."""
         is_shared = self._shared.get(name) == value
         if is_shared and name in self._outranking:
             return name
-        if self._values.get(name) == value and name not in LOCAL_ONLY_VARIABLES:
-            return plain_key(variable_key(self.name, name))
+        if own.get(name) == value and name not in LOCAL_ONLY_VARIABLES:
+            return self._own_key(name)
         return name if is_shared else ""
 
-    def _detach_from(self, name: str) -> None:
-        """Lines that used an earlier definition of the variable, as in A=${A}:x, keep that value."""
-        replaced = plain_key(variable_key(self.name, name))
-        for line in self._lines.values():
-            if line.keys.get(name) == replaced:
-                del line.keys[name]
+    def _detach_replaced(self, line: _ExpandedLine, sources: LineSources, last: LineSources) -> _ExpandedLine:
+        """A line that used a value which the file replaces, as in A=${A}:x, keeps that value."""
+        replaced = {self._own_key(name) for name in line.keys if sources.get(name) != last.get(name)}
+        return line._replace(keys={name: key for name, key in line.keys.items() if key not in replaced})
+
+    def _own_key(self, name: str) -> str:
+        return plain_key(variable_key(self.name, name))
 
 
 @reporting_compose_errors()
@@ -141,10 +171,9 @@ def read_entries_to_import(path: str, *, is_raw: bool, allows_empty: bool) -> li
 
 @reporting_compose_errors()
 def expand_entries(entries: Sequence[DotenvEntry], name: str, stored: StoredVariables) -> ImportedFile:
-    """Resolve references to earlier lines, the shell and the stack's .env, in that order. Raises CliError."""
+    """Resolve references to the file's lines, the shell and the stack's .env. Raises CliError."""
     file = ImportedFile(name, project_variables(stored.values), outranking={}, fallback=os.environ)
-    for entry in entries:
-        file.add(entry)
+    file.expand(entries)
     for variable, value in file.values.items():
         check_variable(variable, value)
 

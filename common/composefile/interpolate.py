@@ -18,6 +18,7 @@ _START = re.compile(r"\$(?:(?P<escaped>\$)|(?P<plain>[A-Za-z_]\w*)|(?P<brace>\{)
 _STRAY_DOLLAR = re.compile(r"(?<!\$)(?:\$\$)*\$(?![$A-Za-z_{])")
 _NAME = re.compile(r"([A-Za-z_]\w*)(:?[-?+])?", re.ASCII)
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)", re.ASCII)
+_REQUIRED_REFERENCE = re.compile(r"\$\$|\$([A-Za-z_]\w*)|\$\{([A-Za-z_]\w*)(?:\}|:?\?)", re.ASCII)
 _BRACE = re.compile(r"[{}]")
 
 UnsetCallback = Callable[[str, str], None]  # called with the name of an unset variable and the path that uses it
@@ -49,13 +50,23 @@ def interpolate(
 
 def referenced_variables(value: Any) -> set[str]:
     """Return the names that interpolate() can look up for `value`, including those in defaults."""
+    return {name for text in _list_strings(value) for name in _REFERENCE.findall(text) if name}
+
+
+def required_variables(value: Any) -> set[str]:
+    """Return the names that `value` refers to without a default or an alternative, as in $A, ${B} and ${C:?}."""
+    matches = (match for text in _list_strings(value) for match in _REQUIRED_REFERENCE.findall(text))
+    return {name for match in matches for name in match if name}
+
+
+def _list_strings(value: Any) -> Iterator[str]:
     if isinstance(value, str):
-        return {name for name in _REFERENCE.findall(value) if name}
-    if isinstance(value, YamlOverrideTag):
-        return referenced_variables(value.value)
-    if isinstance(value, dict):
-        value = [*value.values()]
-    return {name for item in value for name in referenced_variables(item)} if isinstance(value, list) else set()
+        yield value
+    elif isinstance(value, YamlOverrideTag):
+        yield from _list_strings(value.value)
+    elif isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _list_strings(item)
 
 
 class VariableReference(NamedTuple):

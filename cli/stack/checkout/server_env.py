@@ -6,13 +6,14 @@ import io
 import os
 from collections.abc import Iterable
 from contextlib import redirect_stderr
+from functools import partial
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
-from cli.compose.env_import import ImportedFile, UnsetReference, as_literal_entries
+from cli.compose.env_import import ImportedFile, as_literal_entries
 from cli.compose.find import ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.stack.checkout.source import is_committed_file
@@ -115,20 +116,17 @@ class ServerEnvFiles:
         echo(
             f"Using the server's {escape_control_chars(server_name)}, which the import stores with the stack", err=True
         )
-        for entry in entries:
-            try:
-                file.add(entry)
-            except UnsetReference:
-                if entry.text is not None and entry.name not in LOCAL_ONLY_VARIABLES:  # Compose skips a bare name
-                    file.add(self._find_replacement(file, entry))
+        file.expand([*entries], partial(self._find_replacement, file))
         self._files.append(file)
 
         values = with_imported_file(self._stored.values, file.name, file.values)
         unstorable = {**self._stored.unstorable, file.name: file.unstorable_values}
         self._stored = self._stored._replace(values=values, unstorable=unstorable)
 
-    def _find_replacement(self, file: ImportedFile, entry: DotenvEntry) -> DotenvEntry:
+    def _find_replacement(self, file: ImportedFile, entry: DotenvEntry) -> DotenvEntry | None:
         """Return the stored value for a line that depends on the shell in which Compose ran."""
+        if entry.text is None or entry.name in LOCAL_ONLY_VARIABLES:  # Compose skips a bare name
+            return None
         known = project_variables(self._stored.values) | variables_of_file(self._stored.values, file.name)
         if entry.name not in known:
             raise CliError(

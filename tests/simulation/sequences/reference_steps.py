@@ -10,10 +10,13 @@ class ReferenceSteps:
         self._user = user
 
     def do_rotate_reference(self, how: str, value: str) -> None:
-        """Change the password, and deliver it by "apply", by "up", or by a deploy after "down"."""
+        """Change the password, and deliver it by "apply", by "up", or by a deploy after "down". An odd value is defined after its use."""
         user = self._user
         file = user.directory / "references.env"
-        file.write_text(f"PASSWORD=old{value}\nSTORED=url-${{PASSWORD}}\n")
+        lines = [f"PASSWORD=old{value}", "STORED=url-${PASSWORD}"]
+        if int(value) % 2:
+            lines.reverse()
+        file.write_text("\n".join(lines))
         result = user.shoal("env", "import", file.name)
         file.unlink()
         require(result.code == 0, "variable-is-stored", result.output)

@@ -49,6 +49,45 @@ def test_only_references_to_stored_variables_are_kept(laptop: Checkout) -> None:
     }  # fmt: skip
 
 
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_reference_follows_a_later_line(laptop: Checkout, is_stored: bool) -> None:
+    if is_stored:
+        import_text(laptop, "KEY=revoked")
+    deploy_imported(laptop, "DSN=$URL/app\nURL=db://${KEY}\nKEY=old")
+    assert laptop.environment()["DSN"] == "db://old/app"
+    laptop.shoal("env set KEY=new --apply")
+    assert laptop.environment() == {"DSN": "db://new/app", "URL": "db://new", "KEY": "new"}
+
+
+def test_later_line_does_not_affect_other_kinds_of_references(laptop: Checkout) -> None:
+    import_text(laptop, "SELF=stored\nTWICE=stored\nLOOP=stored")
+    lines = [
+        "SELF=${SELF}:x", "A=$TWICE", "B=${LATER:-default}${LATER:+x}", "C=$OUTSIDE", "D=$LOOP",
+        "TWICE=1", "TWICE=2", "LATER=1", "OUTSIDE=1", "LOOP=$D",
+    ]  # fmt: skip
+    with patch.dict(os.environ, OUTSIDE="shell"):
+        import_text(laptop, "\n".join(lines))
+    laptop.shoal("env set -p shop TWICE=3 LATER=3 OUTSIDE=3 LOOP=3")
+    values = [laptop.stored()[name] for name in ("SELF", "A", "B", "C", "D")]
+    assert values == ["stored:x", "stored", "default", "shell", "stored"]
+
+
+def test_env_file_of_a_service_ignores_later_lines_as_in_compose(laptop: Checkout) -> None:
+    laptop.write({"web.env": "URL=$KEY\nKEY=own"})
+    assert "not set" in laptop.shoal("env import -p shop --as web.env web.env", 1)
+
+
+def test_apply_names_the_other_pending_variables(laptop: Checkout) -> None:
+    deploy_imported(laptop, f"{DOTENV}\nHOST=a\nGONE=a\nSAME=a")
+    for command in ("env set HOST=b KEY=new", "env unset GONE"):
+        laptop.shoal(command)
+    assert "pending changes of GONE, HOST\n" in laptop.shoal("env set .env:KEY=newer --apply")
+    assert "pending" not in laptop.shoal("env set KEY=newest --apply")
+
+    laptop.shoal("env set HOST=c")
+    assert "pending" not in laptop.shoal("env apply")
+
+
 @pytest.mark.parametrize(("is_undone", "expected"), [(False, "literal"), (True, "db://new")])
 def test_set_replaces_a_reference_until_it_is_rolled_back(laptop: Checkout, is_undone: bool, expected: str) -> None:
     deploy_imported(laptop)
