@@ -31,6 +31,7 @@ class RuntimePolicy(NamedTuple):
     follows_restart_policy_at_boot: bool = False
     keeps_orphans: bool = False  # a deploy keeps the service if the compose file no longer has it
     releases_ports_when_stopped: bool = False
+    requires_migrations: bool = False  # even for a version that has worked before, or is still running
 
 
 SWARM_POLICY = RuntimePolicy()
@@ -51,6 +52,7 @@ DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     follows_restart_policy_at_boot=True,
     keeps_orphans=True,
     releases_ports_when_stopped=True,
+    requires_migrations=True,
 )
 
 

@@ -10,6 +10,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from common.compose.runtime_policy import runtime_policy
 from common.model import Service, ServiceSpec, Task
 from common.model.service import Dependency
 from common.reasons import UNHEALTHY_REASONS
@@ -60,12 +61,16 @@ def list_running_dependencies(view: StoreView, service: Service) -> Iterator[tup
 
 
 def is_awaited_to_complete(view: StoreView, service: Service) -> bool:
+    return any(_list_completion_waits(view, service))
+
+
+def _list_completion_waits(view: StoreView, service: Service) -> Iterator[tuple[Service, Dependency]]:
+    """Yield each service that depends on the completion of `service`, with that dependency."""
     for dependent in view.find(Service, "depends_on", service.spec.name.lower()):
-        awaited = (dependency for dependency in dependent.spec.depends_on if dependency.condition == "completed")
-        targets = (resolve_dependency(view, dependent, dependency) for dependency in awaited)
-        if any(target is not None and target.id == service.id for target in targets):
-            return True
-    return False
+        for dependency in dependent.spec.depends_on:
+            target = resolve_dependency(view, dependent, dependency) if dependency.condition == "completed" else None
+            if target is not None and target.id == service.id:
+                yield dependent, dependency
 
 
 def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | None:
@@ -105,10 +110,12 @@ def find_stopped_dependency(view: StoreView, service: Service) -> Service | None
 
 
 def _is_required(view: StoreView, service: Service, dependency: Dependency, target: Service | None) -> bool:
-    """Return whether to wait even if that looks hopeless. A later release's migration or removal never blocks a stable version."""
+    """Return whether to wait even if that looks hopeless. In production, a later migration or removal never blocks a stable version."""
     if not dependency.required:
         return False
     if target is not None and dependency.condition != "completed":
+        return True
+    if target is not None and runtime_policy(service.spec.labels).requires_migrations:
         return True
     if not service_policy(service).tracks_stable_version:
         return True
@@ -187,8 +194,21 @@ def is_rollout_settled(service: Service) -> bool:
 
 
 def has_service_started(view: StoreView, service: Service) -> bool:
-    """Return whether all containers have started, regardless of their current state. Tasks held back by a canary are ignored."""
-    return is_canary_awaiting_promotion(service) or _is_condition_met(view, service, "started")
+    """Return whether all containers have started, regardless of their current state. Tasks held back by a canary are ignored.
+
+    A migration that a running service requires must complete instead, because no new task of that service waits for it.
+    """
+    condition = "completed" if _is_required_by_running_service(view, service) else "started"
+    return is_canary_awaiting_promotion(service) or _is_condition_met(view, service, condition)
+
+
+def _is_required_by_running_service(view: StoreView, migration: Service) -> bool:
+    if not runtime_policy(migration.spec.labels).requires_migrations:
+        return False
+    return any(
+        dependency.required and not dependent.stopped and not awaits_dependencies(dependent)
+        for dependent, dependency in _list_completion_waits(view, migration)
+    )
 
 
 def _is_condition_met(view: StoreView, service: Service, condition: str) -> bool:

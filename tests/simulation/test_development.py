@@ -18,6 +18,7 @@ from manager.stacks.planner import plan_deploy
 from manager.stacks.rerun import start_service
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.translate import prepare_deployment
+from manager.state.health import assess_health
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec
 from manager.state.stable_version import is_marked_stable
@@ -26,19 +27,25 @@ from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart
 from tests.simulation.cluster import Simulation
 from tests.simulation.shutdowns import edit_node
+from tests.simulation.worker import Behavior, Fault
 
 VAULT = Vault(bytes(32))
 PORT = {"ports": ["8000:80"]}
 
 
 class Laptop(Simulation):
-    """Simulates one node, on which the image "broken" crashes."""
+    """Simulates one node, on which the image "broken" crashes and "migration" completes."""
 
     def __init__(self, *, dev: bool = True) -> None:
         super().__init__()
         self.fails = lambda task: self.image_of(task) == "broken"
         self.add_node("laptop")
         self.set_dev(dev)
+
+    def behavior(self, task: Task) -> Behavior:
+        if task.status.state is TaskState.RUNNING and self.image_of(task) == "migration":
+            return Behavior(fault=Fault(TaskState.RUNNING, result=TaskState.COMPLETE))
+        return super().behavior(task)
 
     def set_dev(self, dev: bool) -> None:
         edit_node(self, "laptop", "description", is_development=dev)
@@ -257,3 +264,21 @@ def test_label_from_a_client_does_not_select_the_development_policy() -> None:
     planned = plan_deploy(laptop.view, prepare_deployment("app", Deployment(project=project)), VAULT)
     (created,) = (change.object for change in planned.changes if isinstance(change.object, Service))
     assert runtime_policy(created.spec.labels) == COMPOSE_POLICY
+
+
+@pytest.mark.parametrize("dev", [True, False])
+@pytest.mark.parametrize("is_stopped", [True, False])
+def test_failed_migration_blocks_an_unchanged_application_only_in_development(dev: bool, is_stopped: bool) -> None:
+    laptop = Laptop(dev=dev)
+    web = service(depends_on={"migrate": {"condition": "service_completed_successfully"}})
+    laptop.up("app", {"migrate": service("migration"), "web": web})
+    assert all(assess_health(laptop.view, each).started for each in laptop.view.all(Service))
+    if is_stopped:
+        laptop.stop("app_web")
+
+    laptop.up("app", {"migrate": service("broken"), "web": web})
+    assert all(assess_health(laptop.view, each).started for each in laptop.view.all(Service)) != dev
+    assert laptop.running_images("app_web") == ([] if dev and is_stopped else ["good"])
+
+    laptop.up("app", {"migrate": service("migration"), "web": web})
+    assert laptop.running_images("app_web") == ["good"]
