@@ -32,6 +32,7 @@ class RuntimePolicy(NamedTuple):
     keeps_orphans: bool = False  # a deploy keeps the service if the compose file no longer has it
     releases_ports_when_stopped: bool = False
     requires_migrations: bool = False  # even for a version that has worked before, or is still running
+    skips_draining: bool = False  # a task stops without waiting for its clients, unless a replacement has started first
 
 
 SWARM_POLICY = RuntimePolicy()
@@ -53,6 +54,7 @@ DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     keeps_orphans=True,
     releases_ports_when_stopped=True,
     requires_migrations=True,
+    skips_draining=True,
 )
 
 

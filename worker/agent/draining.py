@@ -20,6 +20,7 @@ from contextlib import suppress
 from ipaddress import ip_interface
 
 from common.aio.singleflight import Singleflight
+from common.compose.runtime_policy import runtime_policy
 from common.model import SECOND, Task
 from common.net.tcp_sockets import CLOSE_WAIT, ESTABLISHED, FIN_WAIT1, SYN_RECEIVED, TcpSocket
 from common.protocol import wire
@@ -47,6 +48,12 @@ def request_wait_limit(task: Task, endpoints: Iterable[wire.ServiceEndpoint], ti
         limit = timeout
     is_held = any(endpoint.service_id == task.service_id and endpoint.awaits_replacement for endpoint in endpoints)
     return min(limit, MAX_WAIT_WHILE_HELD) if is_held else limit
+
+
+def has_clients_to_wait_for(task: Task, route_ports: Collection[int]) -> bool:
+    if runtime_policy(task.service_annotations).skips_draining and not task.drains_connections:
+        return False
+    return bool(route_ports or task.backend_ports)
 
 
 def should_wait_for_connections(task: Task, endpoints: Iterable[wire.ServiceEndpoint]) -> bool:

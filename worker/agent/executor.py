@@ -27,6 +27,7 @@ from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ObservedContainer, TaskContainerHost
 from worker.agent.draining import (
     VIP_DRAIN_TIME,
+    has_clients_to_wait_for,
     request_wait_limit,
     should_wait_for_connections,
     wait_for_connections,
@@ -114,7 +115,7 @@ class TaskActionExecutor:
         """
         assignments = self.assignments()
         task = assignments.tasks.get(task_id)
-        if task is None or not (ports or task.backend_ports):
+        if task is None or not has_clients_to_wait_for(task, ports):
             return
 
         limit = request_wait_limit(task, assignments.endpoints.values(), timeout)

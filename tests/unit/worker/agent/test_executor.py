@@ -5,8 +5,10 @@ import os
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 from structlog.contextvars import get_contextvars
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import NotFound, Unavailable
 from common.protocol.wire import Assignments
 from tests.harness.tasks import FakeHost, task
@@ -111,3 +113,25 @@ async def test_actions_bind_task_and_service_to_the_log_context() -> None:
     assert "task" not in get_contextvars()
     assert sum(metrics.actions.values()) == 2
     assert metrics.durations[TaskActionKind.PREPARE].count == 1
+
+
+@pytest.mark.parametrize(
+    ("mode", "starts_first", "waits"),
+    [("true", False, True), ("development", False, False), ("development", True, True)],
+)
+async def test_development_task_waits_for_clients_only_with_start_first(
+    mode: str, starts_first: bool, waits: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delays: list[float] = []
+
+    async def record_delay(seconds: float) -> None:
+        delays.append(seconds)
+
+    monkeypatch.setattr(asyncio, "sleep", record_delay)
+    labels = {COMPOSE_MODE_LABEL: mode}
+    stopping = replace(task("t1"), service_annotations=labels, backend_ports=(80,), drains_connections=starts_first)
+    assigned = Assignments(tasks={"t1": stopping})
+    async with asyncio.TaskGroup() as group:
+        runner = TaskActionExecutor(FakeHost(), group, lambda: assigned, lambda _: None, drain_immediately)
+        await runner.wait_for_requests("t1", ())
+    assert bool(delays) == waits
