@@ -27,6 +27,7 @@ class Reason(StrEnum):
     UNHEALTHY = "unhealthy"  # whether it was stopped or keeps running
     LISTENING_UNHEALTHY = "listening_unhealthy"  # past its startup
     NONZERO_EXIT = "nonzero_exit"
+    STOPPED_BY_USER = "stopped_by_user"  # reported only if the runtime policy honors that
     NODE_FAILED = "node_failed"  # the node returned, without a record of the exit
     NODE_SHUT_DOWN = "node_shut_down"  # cleanly; reported after the boot
     CONTAINER_LOST = "container_lost"  # without an exit, as after a restore of the node's disk

@@ -33,6 +33,7 @@ class RuntimePolicy(NamedTuple):
     releases_ports_when_stopped: bool = False
     requires_migrations: bool = False  # even for a version that has worked before, or is still running
     skips_draining: bool = False  # a task stops without waiting for its clients, unless a replacement has started first
+    honors_manual_stops: bool = False  # a container that a user has stopped or killed is not replaced
 
 
 SWARM_POLICY = RuntimePolicy()
@@ -55,6 +56,7 @@ DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     releases_ports_when_stopped=True,
     requires_migrations=True,
     skips_draining=True,
+    honors_manual_stops=True,
 )
 
 

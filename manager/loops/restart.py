@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, Task, TaskState
 from common.model.service import JobRun
-from common.reasons import BOOT_REASONS
+from common.reasons import BOOT_REASONS, Reason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.handover import has_temporary_address
 from manager.loops.node_waits import find_node_wait_reason
@@ -126,7 +126,7 @@ class TaskRestartLoop(TaskCreatingLoop):
             yield from self._release_held_task(view, service, tasks, alive[0])
 
     def _refill_slot(self, view: StoreView, service: Service, previous: Task) -> Iterator[Change]:
-        if _stays_stopped_after_boot(service, previous):
+        if _stays_stopped_after_boot(service, previous) or _has_user_stopped_service(view, service, previous):
             yield PutObject(replace(service, stopped=True))
         elif successor := self._create_successor(view, service, previous):
             yield PutObject(successor)
@@ -192,6 +192,14 @@ def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
         container = task.status.container_status
         return container is None or container.exit_code == 0
     return condition == "none"
+
+
+def _has_user_stopped_service(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a user has stopped the task's container, and no other slot of the service has one left."""
+    if is_job(service) or task.status.reason != Reason.STOPPED_BY_USER:
+        return False
+    others = (other for other in view.find(Task, "service", service.id) if other.id != task.id)
+    return not any(should_task_run(other) and other.status.reason != Reason.STOPPED_BY_USER for other in others)
 
 
 def _was_rejected_after_move(view: StoreView, service: Service, task: Task) -> bool:

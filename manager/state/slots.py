@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import SECOND, Node, Service, ServiceMode, Task, TaskState, TaskStatus, Version
 from common.model.service import JobRun, TaskRestartPolicy
-from common.reasons import UNHEALTHY_REASONS
+from common.reasons import UNHEALTHY_REASONS, Reason
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
@@ -277,6 +277,8 @@ def may_restart(service: Service, task: Task) -> bool:
     would have kept the container running.
     """
     if task.status.state == TaskState.COMPLETE and is_job(service):
+        return False
+    if task.status.reason == Reason.STOPPED_BY_USER:
         return False
     if task.waited_for_node:
         return True  # it was lost with its node, which does not count as an exit

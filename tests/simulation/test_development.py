@@ -282,3 +282,25 @@ def test_failed_migration_blocks_an_unchanged_application_only_in_development(de
 
     laptop.up("app", {"migrate": service("migration"), "web": web})
     assert laptop.running_images("app_web") == ["good"]
+
+
+@pytest.mark.parametrize("state", [TaskState.COMPLETE, TaskState.FAILED])
+@pytest.mark.parametrize("batches", [(1, 1), (2,)])
+def test_containers_that_a_user_stops_stay_stopped_until_the_next_deploy(
+    state: TaskState, batches: tuple[int, ...]
+) -> None:
+    laptop = Laptop()
+    project = {"web": service(restart="any", deploy={"replicas": 2}, **PORT)}
+    laptop.up("app", project)
+    for count in batches:
+        assert not laptop.named("app_web").stopped
+        running = laptop.running(laptop.named("app_web").id)
+        status = replace(running[0].status, state=state).with_reason(Reason.STOPPED_BY_USER)
+        laptop.commit(*(PutObject(replace(task, status=status)) for task in running[:count]))
+        laptop.advance(30)
+        assert len(laptop.running_images("app_web")) == len(running) - count
+    assert laptop.named("app_web").stopped
+    assert laptop.ports("app_web") == []
+
+    laptop.up("app", project)
+    assert laptop.running_images("app_web") == ["good"] * 2

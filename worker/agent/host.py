@@ -340,6 +340,7 @@ class EngineTaskHost:
             web_port=default_web_port(container.config.exposed_ports, container.labels),
             stateless=not any(map(_can_hold_data, container.record.mounts)),
             hostname=container.config.hostname if has_persistent_data(container.record.mounts) else "",
+            manually_stopped=state.manually_stopped,
             stopped_by_shutdown=state.stopped_by_shutdown,
             exit_unknown=state.exit_unknown,
             dns_name=container.config.hostname,

@@ -16,6 +16,7 @@ from common.compose.unhealthy import keeps_running_unhealthy
 from common.model import ContainerStatus, NetworkAttachment, Task, TaskState, TaskStatus
 from common.model.stack import FilesGeneration
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, RESTARTING_MESSAGE, UNHEALTHY_ERROR, PortStatus
+from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments
 from common.reasons import Reason
 from worker.agent.actions import TaskAction, TaskActionKind
@@ -328,9 +329,24 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
     if tracked.observed.exit_unknown:
         return _exit_failure_status(tracked, now, "its node failed").with_reason(Reason.NODE_FAILED)
+    if tracked.observed.manually_stopped and _honors_manual_stops(tracked.task):
+        return _manual_stop_status(tracked, now).with_reason(Reason.STOPPED_BY_USER)
     if tracked.observed.exit_code == 0:
         return build_task_status(tracked, TaskState.COMPLETE, "finished", now)
     return _exit_failure_status(tracked, now, describe_oom_kill(tracked.task) if tracked.observed.oom_killed else "")
+
+
+def _honors_manual_stops(task: Task | None) -> bool:
+    labels = (task.service_annotations if task else None) or {}
+    return runtime_policy(labels).honors_manual_stops and ONE_OFF_LABEL not in labels  # those never restart
+
+
+def _manual_stop_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
+    """Keep the outcome, so that an interrupted migration does not count as completed."""
+    assert tracked.observed is not None
+    if tracked.observed.exit_code == 0:
+        return build_task_status(tracked, TaskState.COMPLETE, "stopped by a user", now)
+    return _exit_failure_status(tracked, now, "stopped by a user")
 
 
 def _host_shutdown_status(tracked: TrackedTask, now: datetime) -> TaskStatus:

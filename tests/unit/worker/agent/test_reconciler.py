@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Task, TaskState, TaskStatus, Version
 from common.model.service import CONTINUE, ConfigReference, SecretReference
 from common.model.task import RESTARTING_MESSAGE
@@ -16,7 +17,7 @@ from tests.harness.tasks import make_assignments, network, observed_container, t
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.reconciler import TaskReconciler
-from worker.agent.rules import TrackedTask, build_task_status
+from worker.agent.rules import TrackedTask, build_task_status, next_status
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 S = TaskState
@@ -549,3 +550,13 @@ def check_invariants(reconciler) -> None:
         assert tracked.pending_action is None or tracked.pending_action.task_id == task_id
         assert tracked.task is None or tracked.task.id == task_id
         assert tracked.task is None or tracked.status.state.order >= tracked.task.status.state.order
+
+
+@pytest.mark.parametrize(("code", "state"), [(0, S.COMPLETE), (137, S.FAILED)])
+@pytest.mark.parametrize("mode", ["true", "development"])
+def test_manual_stop_is_reported_only_on_a_development_node(mode: str, code: int, state: TaskState) -> None:
+    assigned = msgspec.structs.replace(task(), service_annotations={COMPOSE_MODE_LABEL: mode})
+    exited = observed_container(phase=ContainerPhase.EXITED, exit_code=code, manually_stopped=True)
+    status = next_status(TrackedTask(assigned, TaskStatus(state=S.RUNNING), exited), NOW)
+    assert status.state is state
+    assert (status.reason == Reason.STOPPED_BY_USER) == (mode == "development")
