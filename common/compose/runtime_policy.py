@@ -34,6 +34,7 @@ class RuntimePolicy(NamedTuple):
     requires_migrations: bool = False  # even for a version that has worked before, or is still running
     skips_draining: bool = False  # a task stops without waiting for its clients, unless a replacement has started first
     honors_manual_stops: bool = False  # a container that a user has stopped or killed is not replaced
+    recreates_to_renew_volumes: bool = False  # `up -V` also applies to unchanged and stopped services
 
 
 SWARM_POLICY = RuntimePolicy()
@@ -57,6 +58,7 @@ DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     requires_migrations=True,
     skips_draining=True,
     honors_manual_stops=True,
+    recreates_to_renew_volumes=True,
 )
 
 

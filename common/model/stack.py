@@ -121,7 +121,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `legacy_services`: the services as earlier releases normalized the same files, used to detect unchanged files.
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
     - `notes`: messages about the files to include in the plan.
-    - `renew_volumes`: replaced tasks get new anonymous volumes.
+    - `renew_volumes`: replaced tasks get new anonymous volumes. On a development node, the requested services are replaced.
     - `volumes`: this stack's volumes on the node that received the request.
     - `stale_tasks`: the IDs of that node's tasks whose image tag now refers to another image there.
     - `directory`: the project directory on the client.

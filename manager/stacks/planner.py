@@ -321,6 +321,7 @@ class _DeployPlanner:
                 self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
         middlewares, stale_tasks = collect_planned_middlewares(specs.values()), {*self._deployment.stale_tasks}
         recreated = {*self._deployment.recreate}
+        named = specs.keys() - {*self._deployment.dependencies}
         for key, spec in specs.items():
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
@@ -337,6 +338,7 @@ class _DeployPlanner:
                 stale_tasks,
                 key in recreated,
                 keeps_image=key in self._live,
+                is_requested=key in named or not named,
             )
             if existing:
                 self.planned_view.put(existing)

@@ -60,6 +60,7 @@ from manager.state.update_order import expected_update_order
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
+from manager.validation.node_policy import with_node_policy
 from manager.validation.references import referenced_object_ids
 from manager.validation.traefik import PlannedMiddlewares
 
@@ -80,6 +81,7 @@ class DesiredService(NamedTuple):
 
     `start_stopped` and `rerun_exited` control whether the deploy starts the service again even though its definition is unchanged.
     `stale_tasks` and `recreate` come from the `Deployment`. With `keeps_image`, `spec` has the image that the service runs.
+    `is_requested` is false for a service that the command only includes as a dependency.
     """
 
     key: str
@@ -93,6 +95,7 @@ class DesiredService(NamedTuple):
     stale_tasks: Collection[str] = ()
     recreate: bool = False
     keeps_image: bool = False
+    is_requested: bool = True
 
 
 def plan_service(
@@ -114,12 +117,14 @@ def plan_service(
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
-    spec = _inherit_restart_markers(view, spec, existing, is_forced=is_retagged or desired.recreate)
+    policy = runtime_policy(with_node_policy(view, spec).labels)
+    renews_like_compose = desired.renew_volumes and policy.recreates_to_renew_volumes
+    is_forced = is_retagged or desired.recreate or (renews_like_compose and desired.is_requested)
+    spec = _inherit_restart_markers(view, spec, existing, is_forced=is_forced)
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
-    policies = (runtime_policy(existing.spec.labels), runtime_policy(spec.labels))
-    reruns = all(policy.restarts_as_container for policy in policies)
+    reruns = policy.restarts_as_container and runtime_policy(existing.spec.labels).restarts_as_container
 
     has_same_spec = is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec))
     if has_same_spec and not _is_update_stuck(existing):
@@ -130,7 +135,8 @@ def plan_service(
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
         step = _explain_retagged_image(step, _image_name(updated))
-    if desired.renew_volumes and step.restarts:
+    has_new_version = updated.spec_version != existing.spec_version
+    if (desired.renew_volumes and step.restarts) or (renews_like_compose and has_new_version):
         updated = _renew_volumes(view, desired, existing, spec, updated.spec_version.index)
     if is_retagged:
         updated = replace(updated, image_copies={})  # the name no longer stands for the imported image

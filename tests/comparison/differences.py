@@ -94,8 +94,9 @@ def _sees_own_anonymous_volume(check: Check, node: NodeHistory) -> bool:
 
 
 def unchanged_service_is_not_renewed(check: Check, node: NodeHistory) -> bool:
-    flags = node.command.flags
-    if "-V" not in flags or not _sees_own_anonymous_volume(check, node) or not node.was_attached(check.token):
+    if "-V" not in node.command.flags or not node.is_remote:
+        return False
+    if not _sees_own_anonymous_volume(check, node) or not node.was_attached(check.token):
         return False
     previous = node.before.running.get(check.service)
     return previous is None or previous[0].root == node.now.running[check.service][0].root

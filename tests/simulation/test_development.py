@@ -12,6 +12,7 @@ from common.model import Deployment, Service, Task, TaskState
 from common.model.stack import ProjectOrigin
 from common.model.task import ContainerStatus
 from common.reasons import Reason
+from common.volume_inheritance import renewed_version
 from manager.stacks.orphans import keep_orphaned_services
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import plan_deploy
@@ -304,3 +305,30 @@ def test_containers_that_a_user_stops_stay_stopped_until_the_next_deploy(
 
     laptop.up("app", project)
     assert laptop.running_images("app_web") == ["good"] * 2
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+@pytest.mark.parametrize(
+    ("dev", "dependencies", "db_image", "renewed"),
+    [
+        (True, ["db", "web"], "good", {"app_db", "app_web"}),  # the command names no service
+        (True, ["db"], "good", {"app_web"}),
+        (True, ["db"], "newer", {"app_db", "app_web"}),
+        (False, ["db", "web"], "good", set()),
+    ],
+)
+def test_volumes_are_renewed_for_requested_services_and_changed_dependencies(
+    dev: bool, dependencies: list[str], db_image: str, renewed: set[str], is_stopped: bool
+) -> None:
+    laptop = Laptop(dev=dev)
+    web = service(volumes=["/modules"], depends_on=["db"])
+    laptop.up("app", {"web": web, "db": service(volumes=["/data"])})
+    if is_stopped:
+        laptop.stop("app_web")
+        laptop.stop("app_db")
+
+    project = {"web": web, "db": service(db_image, volumes=["/data"])}
+    laptop.up("app", project, renew_volumes=True, dependencies=dependencies)
+    assert {each.spec.name for each in laptop.view.all(Service) if renewed_version(each.spec.labels)} == renewed
+    assert laptop.running_images("app_web") == ["good"]
+    assert not laptop.up("app", project).changed
