@@ -25,7 +25,7 @@ from tests.harness.registry import OCI, FakeRegistry
 from tests.harness.tasks import make_assignments, task
 from worker.agent.image_access import authorize_task_images
 from worker.api.projects.cluster_images import ClusterImageLookup
-from worker.api.projects.images import pin_deployment_images
+from worker.api.projects.images import describe_bypassed_builds, pin_deployment_images
 from worker.engine.container.container import SERVICE_LABEL
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials, encode_auth_header
 from worker.images.distribution.distribution import RegistryOperations
@@ -273,3 +273,27 @@ async def test_image_named_after_another_stack_is_denied_unless_it_is_public() -
         with pytest.raises(Forbidden, match="belongs to another stack"):
             await node.authorize(replace(confined_task("shop", image="bank-web:1"), foreign_images=foreign))
         assert not node.registry.requests
+
+
+async def test_published_tag_that_wins_over_a_local_build_is_reported() -> None:
+    async with running_node() as node:
+        fake: Any = node
+        lookup = ClusterImageLookup("shop", node.store, fake, fake)
+
+        async def list_notes(**settings: str) -> list[str]:
+            return [*describe_bypassed_builds(await node.resolve(**settings), lookup)]
+
+        node.registry.index("1", amd64=b"published", arm64=b"published")
+        assert await list_notes() == []
+        await node.pull()
+        assert await list_notes() == []
+
+        node.registry.index("2", amd64=b"built", arm64=b"built")
+        built = parse_reference(f"{node.registry.host}/app:2")
+        await node.distribution.pull_quietly(built, ANONYMOUS)
+        node.image = f"{node.registry.host}/copy:1"
+        node.store.tag(node.store.find(str(built)), parse_reference(node.image))
+        (note,) = await list_notes()
+        assert note.endswith("to run the build, set `pull_policy: missing`")
+        assert await list_notes(pull_policy="missing") == []
+        assert await list_notes(pull_policy="always") == []

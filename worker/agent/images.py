@@ -52,7 +52,7 @@ async def ensure_task_images(
         name = str(reference) if task.confined else image
         policy = "missing" if is_files_image(image) else spec.pull_policy  # the tag of a project's files never moves
         follows_tags = not policy and not runtime_policy(task.service_annotations).keeps_pulled_tags
-        if follows_tags and reference.digest and _has_local_tag(images, reference):
+        if follows_tags and reference.digest and images.components.catalog.is_unpublished_tag(reference):
             reference = reference._replace(tag="")  # otherwise, the pull would move the tag
         needs_registry = distribution.is_cluster_registry(reference.domain) or (
             policy == "always" and not reference.digest
@@ -70,14 +70,6 @@ def task_image_names(task: Task) -> list[str]:
     """Return every image that the task reads."""
     spec = container_spec(task)
     return [spec.image, *mounted_images(spec.mounts)]
-
-
-def _has_local_tag(images: LocalImageStore, reference: ImageReference) -> bool:
-    """Return whether the reference's tag names an image that did not come from its repository, such as a local build."""
-    try:
-        return bool(reference.tag) and not images.components.catalog.repository_digests(reference._replace(digest=""))
-    except NotFound:
-        return False
 
 
 async def _pull_copy_if_missing(

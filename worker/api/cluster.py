@@ -91,7 +91,7 @@ def deploy_routes(
 
     async def deploy(request: web.Request, action: str = "") -> web.StreamResponse:
         from worker.api.projects.cluster_images import ClusterImageLookup
-        from worker.api.projects.images import find_stale_tasks, pin_deployment_images
+        from worker.api.projects.images import describe_bypassed_builds, find_stale_tasks, pin_deployment_images
 
         manager.require_local_manager()
         async with http.interrupt_on_disconnect(request):
@@ -105,6 +105,8 @@ def deploy_routes(
             if is_admin and deployment.import_choice and not await lookup.is_stack_deployed():
                 deployment = await with_compose_projects(deployment, request.match_info["name"], manager, pool)
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials, lookup)
+        if settings.dev:
+            deployment = replace(deployment, notes=[*deployment.notes, *describe_bypassed_builds(deployment, lookup)])
         stack = request.match_info["name"]
         stale_tasks = find_stale_tasks(stack, deployment, containers.list(), images)
         deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack), stale_tasks=stale_tasks)

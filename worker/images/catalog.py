@@ -167,6 +167,13 @@ class ImageCatalog:
         others = self.references(self.find(str(reference)).id)
         return frozenset(other.digest for other in others if other.digest and other.name == reference.name)
 
+    def is_unpublished_tag(self, reference: ImageReference) -> bool:
+        """Return whether the reference's tag names an image that has no digest in its repository, such as a local build."""
+        try:
+            return bool(reference.tag) and not self.repository_digests(reference._replace(digest=""))
+        except NotFound:
+            return False
+
     def referenced_digests(self) -> Iterator[str]:
         """Return the digests of all manifests and indexes that digest references point to."""
         return (name.partition("@")[2] for name in self._tags if "@" in name)

@@ -103,6 +103,10 @@ class ClusterImageLookup:
         except NotFound:
             return None
 
+    def has_unpublished_image(self, tag: ImageReference) -> bool:
+        """Return whether this node's `tag` names an image that was neither pulled from its repository nor pushed to it."""
+        return self.images.components.catalog.is_unpublished_tag(tag)
+
     def find_pull_time(self, tag: ImageReference, digest: str) -> datetime:
         """Return when a user last pulled `tag` to this node and got `digest`, or EPOCH. Pulls of tasks do not count."""
         catalog = self.images.components.catalog

@@ -9,7 +9,7 @@ An image that is not pinned is identified only by its tag, so this module also f
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -341,6 +341,20 @@ def _describe_missing_image(image: _Image, error: ShoalError) -> str:
     else:
         advice = "use another image"
     return f"image {image.name} is not on any node and cannot be pulled ({reason}): {advice}"
+
+
+def describe_bypassed_builds(deployment: Deployment, lookup: ClusterImageLookup) -> Iterator[str]:
+    """Yield a note for each service of a pinned deployment that gets a published image by default, although this node has a build."""
+    for key in sorted(deployment.resolved_tags):
+        service = deployment.project["services"][key]
+        if not is_compose_mode(service) or _pull_policy(service):
+            continue
+        name = str(service["image"])
+        if lookup.has_unpublished_image(parse_reference(name).with_default_tag()):
+            yield (
+                f"service {key}: {name} resolves to the published image, not to this node's build: "
+                "to run the build, set `pull_policy: missing`"
+            )
 
 
 def find_stale_tasks(
