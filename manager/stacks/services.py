@@ -117,14 +117,12 @@ def plan_service(
 
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
-    policy = runtime_policy(with_node_policy(view, spec).labels)
-    renews_like_compose = desired.renew_volumes and policy.recreates_to_renew_volumes
-    is_forced = is_retagged or desired.recreate or (renews_like_compose and desired.is_requested)
-    spec = _inherit_restart_markers(view, spec, existing, is_forced=is_forced)
+    spec = _inherit_restart_markers(view, spec, existing, is_forced=is_retagged or _is_recreated(view, desired))
     updated = admit_service_update(view, existing, spec, desired.middlewares)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
-    reruns = policy.restarts_as_container and runtime_policy(existing.spec.labels).restarts_as_container
+    policies = (runtime_policy(existing.spec.labels), runtime_policy(spec.labels))
+    reruns = all(policy.restarts_as_container for policy in policies)
 
     has_same_spec = is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec))
     if has_same_spec and not _is_update_stuck(existing):
@@ -135,8 +133,7 @@ def plan_service(
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
         step = _explain_retagged_image(step, _image_name(updated))
-    has_new_version = updated.spec_version != existing.spec_version
-    if (desired.renew_volumes and step.restarts) or (renews_like_compose and has_new_version):
+    if desired.renew_volumes and _replaces_containers(step, existing, updated):
         updated = _renew_volumes(view, desired, existing, spec, updated.spec_version.index)
     if is_retagged:
         updated = replace(updated, image_copies={})  # the name no longer stands for the imported image
@@ -145,6 +142,18 @@ def plan_service(
     if reruns and not updated.stopped and (tasks := finished_tasks(view, updated)):  # only those of this version
         return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids))
     return ObjectDeployPlan(step, (PutObject(updated),))
+
+
+def _is_recreated(view: StoreView, desired: DesiredService) -> bool:
+    """Return whether the command replaces the service's tasks even if nothing has changed."""
+    policy = runtime_policy(with_node_policy(view, desired.spec).labels)
+    return desired.recreate or (desired.renew_volumes and desired.is_requested and policy.recreates_to_renew_volumes)
+
+
+def _replaces_containers(step: DeployPlanStep, existing: Service, updated: Service) -> bool:
+    """Return whether `-V` applies to the update. On a development node, containers that have stopped count too."""
+    counts_stopped = runtime_policy(updated.spec.labels).recreates_to_renew_volumes
+    return bool(step.restarts) or (counts_stopped and updated.spec_version != existing.spec_version)
 
 
 def _renew_volumes(
