@@ -19,6 +19,7 @@ CONTAINER_EXTENSIONS = (
 EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
     ServiceSpec: (
         "depends_on", "confined", "web", "one_by_one", "canary", "autoscale", "traefik", "schedule", "traefik_middlewares",
+        "middleware_sources", "middleware_roles",
     ),
     ContainerSpec: CONTAINER_EXTENSIONS,
     Placement: ("pinned",),

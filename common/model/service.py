@@ -410,6 +410,8 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     - `autoscale`: scales replicas with the load (manager/controllers/autoscale).
     - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/validation/normalization.py).
     - `traefik_middlewares`: the labels of other services' middlewares that its routers use (manager/validation/traefik.py).
+    - `middleware_sources`: the stacks that define them, by middleware name, except for those of its own stack.
+    - `middleware_roles`: the role that last changed each middleware that it defines (manager/validation/shared_middlewares.py).
     - `schedule`: the job runs at these times instead of on creation and update.
     """
 
@@ -430,6 +432,8 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     traefik: Derived[bool] = False
     schedule: Plain[Schedule | None] = None
     traefik_middlewares: Annotated[dict[str, str], Policy(setter=Setter.MANAGER, mask=Mask.LABELS)] = {}
+    middleware_sources: Derived[dict[str, list[str]]] = {}
+    middleware_roles: Derived[dict[str, str]] = {}
 
 
 class VirtualIP(Spec, frozen=True, kw_only=True):

@@ -37,6 +37,11 @@ def referenced_middlewares(labels: Mapping[str, str]) -> set[str]:
     return {name for name, _, provider in references if name and provider in ("", *LABEL_PROVIDERS)}
 
 
+def is_unambiguous(definitions: Sequence[MiddlewareLabels]) -> bool:
+    """Return whether there are definitions, and all are the same."""
+    return len({frozenset((label.lower(), value) for label, value in each.items()) for each in definitions}) == 1
+
+
 def import_middlewares(
     labels: Mapping[str, str], find_definitions: Callable[[str], Sequence[MiddlewareLabels]]
 ) -> dict[str, str]:
@@ -51,7 +56,7 @@ def import_middlewares(
             break
         known.add(name)
         definitions = find_definitions(name)
-        if len({frozenset((label.lower(), value) for label, value in each.items()) for each in definitions}) == 1:
+        if is_unambiguous(definitions):
             definition = min(definitions, key=lambda each: sorted(each.items()))  # the labels can differ in case
             imported |= definition
             needed |= referenced_middlewares(definition)

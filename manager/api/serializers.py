@@ -92,7 +92,7 @@ _INTERNAL_SERVICE_FIELDS = (
 
 def service_spec_json(spec: ServiceSpec, policy: ServicePolicy | None = None) -> Json:
     """Serialize a spec. With its `policy`, the defaults are filled in."""
-    raw = to_json(spec)
+    raw = to_json(_without_middleware_records(spec))
     raw.setdefault("Labels", {})
     raw["TaskTemplate"] = task_spec_json(spec.task_template, defaults=policy is not None)
     raw.setdefault("Mode", {"Replicated": {"Replicas": 1}})
@@ -107,6 +107,13 @@ def service_spec_json(spec: ServiceSpec, policy: ServicePolicy | None = None) ->
         raw["EndpointSpec"].setdefault("Mode", "vip")
     _set_port_defaults(raw.get("EndpointSpec", {}))
     return raw
+
+
+def _without_middleware_records(spec: ServiceSpec) -> ServiceSpec:
+    """Remove what only managers need. Deploy users also get no copies, if another stack defines any of them."""
+    if spec.middleware_sources and caller.current_caller().role == caller.DEPLOY:
+        spec = replace(spec, traefik_middlewares={})
+    return replace(spec, middleware_sources={}, middleware_roles={})
 
 
 def task_spec_json(spec: TaskSpec, *, defaults: bool = False) -> Json:

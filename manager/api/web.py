@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.api.response_values import timestamp_json
+from common.auth import caller
+from common.auth.redaction import without_secrets
 from common.model import Node, Service, WebRoute
 from common.model.web import HTTP_PORT, HTTPS_PORT, TLS_OFF
 from common.protocol.checkup import ERROR
@@ -60,6 +62,9 @@ class WebRoutesApi(Endpoints):
         certificate = None if custom.certificate else certificates.get(route.host)
         parsed = custom.certificate or web_details.parse_acme_certificate(certificate)
         shown = replace(route, maintenance=route.maintenance or service.maintenance)
+        settings = web_details.route_settings_json(view, shown)
+        if service.spec.middleware_sources and caller.current_caller().role == caller.DEPLOY:
+            settings = without_secrets(settings)  # such as the headers that another stack's middleware adds
         return {
             "Address": route.host_path,
             "URL": _route_url(view, route),
@@ -67,7 +72,7 @@ class WebRoutesApi(Endpoints):
             "Service": service.spec.name,
             "ServiceID": service.id,
             "Port": route.port or exposed_port(view, service),
-            "Settings": web_details.route_settings_json(view, shown),
+            "Settings": settings,
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
             "Pending": bool(certificates) and not parsed and not (certificate and certificate.error),
             "Until": timestamp_json(datetime.fromtimestamp(parsed.not_after, UTC)) if parsed else None,

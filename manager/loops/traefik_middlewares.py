@@ -15,7 +15,7 @@ _ALL_MIDDLEWARES = "."  # cannot be a middleware's name
 
 
 class TraefikMiddlewareLoop:
-    """Reconciles by middleware name. Users matter because their stacks decide which services can share a middleware."""
+    """Reconciles by middleware name. Users matter because their stacks decide where a service can find a middleware."""
 
     name = "traefik middlewares"
     serial = True  # one service can use several middlewares

@@ -116,7 +116,10 @@ class FieldChange(Spec, frozen=True, kw_only=True):
 
 
 def diff_service_specs(view: StoreView, old: ServiceSpec, new: ServiceSpec) -> list[FieldChange]:
-    old, new = (replace(spec, traefik_middlewares={}) for spec in (old, new))  # shown for the service that defines them
+    # Middlewares are shown as labels of the service that defines them.
+    old, new = (
+        replace(spec, traefik_middlewares={}, middleware_sources={}, middleware_roles={}) for spec in (old, new)
+    )
     new = _share_equal_values(old, new)
     changes = _diff_values(_with_network_names(view, old), _with_network_names(view, new))
     return [field for field in changes if field.name not in _HIDDEN_FIELDS]

@@ -14,7 +14,7 @@ from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
-from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, User, Version
+from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, Version
 from common.model.service import JobStatus
 from manager.state.canary import (
     IN_PROGRESS_MESSAGE,
@@ -61,6 +61,7 @@ from manager.validation.references import (
 )
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
+from manager.validation.shared_middlewares import record_middleware_roles
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.volume_hooks import check_hooks_can_run
@@ -83,7 +84,8 @@ def _admit_spec(
     spec = normalize_spec(view, spec, old)
     spec = with_node_policy(view, spec)
     spec = with_retained_data(view, spec, current, identity)
-    spec = with_imported_middlewares(visible, spec, planned, users=view.all(User))
+    spec = replace(spec, middleware_roles=record_middleware_roles(spec, old, identity))
+    spec = with_imported_middlewares(view, spec, current, identity, planned)
 
     # 2. Validate.
     check_service_spec(spec)
@@ -226,7 +228,7 @@ def _wake_to_verify_update(view: StoreView, before: Service, after: Service) -> 
 
 def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
     """Import the current definitions of other services' middlewares. If the new routes are rejected, import none, which closes them."""
-    spec = with_imported_middlewares(view, service.spec, users=view.all(User))
+    spec = with_imported_middlewares(view, service.spec, service, DAEMON)
     if spec == service.spec:
         return service
     try:

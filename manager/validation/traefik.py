@@ -13,12 +13,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.compose.names import STACK_LABEL
-from common.model import Service, ServiceSpec, User
+from common.auth.caller import Caller
+from common.model import Service, ServiceSpec
 from common.traefik.shared_middlewares import MiddlewareLabels, import_middlewares
 from common.web.service_routes import defined_traefik_middlewares, own_traefik_labels, traefik_routes
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import StoreView
+from manager.validation.shared_middlewares import SharedMiddlewareFinder, stack_of
 
 
 class PlannedMiddlewares(NamedTuple):
@@ -38,34 +39,26 @@ def collect_planned_middlewares(specs: Iterable[ServiceSpec]) -> PlannedMiddlewa
 
 
 def with_imported_middlewares(
-    view: StoreView, spec: ServiceSpec, planned: PlannedMiddlewares | None = None, *, users: Iterable[User]
+    view: StoreView,
+    spec: ServiceSpec,
+    current: Service | None,
+    identity: Caller,
+    planned: PlannedMiddlewares | None = None,
 ) -> ServiceSpec:
-    """Return `spec` with copies of the middlewares that it uses from other services.
-
-    Definitions in its own stack take precedence. Other stacks count only if neither stack has deploy users, who could otherwise read
-    another stack's password hashes or define its access control.
-    """
+    """Return `spec` with copies of the middlewares that it uses from other services. Those of its own stack take precedence."""
     if not spec.traefik:
-        return replace(spec, traefik_middlewares={})
+        return replace(spec, traefik_middlewares={}, middleware_sources={})
     superseded, planned_definitions = planned or PlannedMiddlewares(frozenset(), {})
-    delegated_stacks = {stack for user in users for stack in user.spec.stacks}
-
-    def is_delegated(each: ServiceSpec) -> bool:
-        return each.confined or _stack_of(each) in delegated_stacks
+    shared = SharedMiddlewareFinder(view, spec, current, identity)
 
     def find_definitions(name: str) -> list[MiddlewareLabels]:
-        services = view.find(Service, "defines_middleware", name)
-        others = [s.spec for s in services if not (s.pending_delete or s.spec.name in superseded)]
-        sources = [other for other in others if _stack_of(other) == _stack_of(spec) and other.name != spec.name]
-        if not (sources or name in planned_definitions or _stack_of(spec) in delegated_stacks):
-            sources = [other for other in others if not is_delegated(other) and other.name != spec.name]
-        return [*planned_definitions.get(name, ()), *(defined_traefik_middlewares(other)[name] for other in sources)]
+        services = (service for service in view.find(Service, "defines_middleware", name) if not service.pending_delete)
+        others = [s.spec for s in services if s.spec.name not in superseded and s.spec.name != spec.name]
+        own = (defined_traefik_middlewares(other)[name] for other in others if stack_of(other) == stack_of(spec))
+        return [*planned_definitions.get(name, ()), *own] or shared.find(name, others)
 
-    return replace(spec, traefik_middlewares=import_middlewares(own_traefik_labels(spec), find_definitions))
-
-
-def _stack_of(spec: ServiceSpec) -> str:
-    return spec.labels.get(STACK_LABEL, "")
+    copies = import_middlewares(own_traefik_labels(spec), find_definitions)
+    return replace(spec, traefik_middlewares=copies, middleware_sources=shared.sources)
 
 
 def traefik_label_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:

@@ -192,6 +192,8 @@ DERIVED_CASES: dict[str, tuple[Json, Any]] = {
     "confined": ({"Confined": False}, True),
     "traefik": ({"Traefik": True}, False),
     "traefik_middlewares": ({"TraefikMiddlewares": {"traefik.http.middlewares.zip.compress": "true"}}, {}),
+    "middleware_sources": ({"MiddlewareSources": {"zip": ["blog"]}}, {}),
+    "middleware_roles": ({"MiddlewareRoles": {"zip": "admin"}}, {}),
 }
 
 

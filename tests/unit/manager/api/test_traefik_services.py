@@ -6,13 +6,17 @@ import pytest
 
 from common.auth.redaction import without_secrets
 from common.compose.names import STACK_LABEL
-from common.model import Service
+from common.model import Service, User
 from common.web.service_routes import explicit_web_routes
 from manager.api.web import PATH
-from tests.unit.manager.api.deploys import deploy
+from manager.store.base import DeleteObject
+from tests.harness.api_requests import STACKS
+from tests.unit.manager.api.deploys import deploy, start_tasks
 from tests.unit.manager.api.test_admission import add_deploy_user, update
+from tests.unit.manager.api.test_deploy_role import alice as alice
 from tests.unit.manager.api.test_web import Api, create, make_service_spec, set_label_source, traefik_labels
 
+Headers = dict[str, str] | None
 HOST, USERS = "www.shop.internal", "traefik.http.middlewares.auth.basicauth.users"
 PROTECTED = traefik_labels(HOST, routers__r__middlewares="auth@docker")
 
@@ -48,18 +52,147 @@ async def test_route_follows_the_definition(manager: Api) -> None:
     assert await admitted_users(manager) == "closed"
     await create(manager, "shop_auth", Labels={STACK_LABEL: "shop", USERS: "own:x"})
     assert await admitted_users(manager) == ["own:x"]
-    for name in ("shop_auth", "rival", "edge"):
+    for name in ("rival", "edge", "shop_auth"):
         await manager.call("DELETE", f"/services/{name}")
     assert await admitted_users(manager) == "closed"
 
 
+async def test_route_follows_a_definition_that_moves_to_another_stack(manager: Api) -> None:
+    await define(manager, "edge", "ann:x")
+    await protect(manager, "shop")
+    await manager.call("DELETE", "/services/edge_auth")
+    assert await admitted_users(manager) == ["ann:x"]
+    await define(manager, "common", "bob:x")
+    assert await admitted_users(manager) == ["bob:x"]
+
+
+async def deploy_labels(manager: Api, stack: str, headers: Headers, **labels: dict[str, str]) -> None:
+    services = {key: {"image": "x", "deploy": {"labels": each}} for key, each in labels.items()}
+    await manager.post(f"{STACKS}/{stack}", {"Project": {"services": services}}, headers)
+    await manager.settle()
+
+
+async def define(manager: Api, stack: str, user: str, headers: Headers = None) -> None:
+    await deploy_labels(manager, stack, headers, auth={USERS: user})
+
+
+async def protect(manager: Api, stack: str, headers: Headers = None, **labels: str) -> None:
+    await deploy_labels(manager, stack, headers, web=PROTECTED | labels)
+
+
+async def remove_alice(manager: Api) -> None:
+    (user,) = manager.store.view().all(User)
+    await manager.store.commit([DeleteObject(user)])
+
+
 @pytest.mark.parametrize(("source", "target"), [("shop", "blog"), ("blog", "shop")])
-async def test_stack_with_deploy_users_shares_no_middleware(manager: Api, source: str, target: str) -> None:
-    await create(manager, f"{source}_auth", Labels={STACK_LABEL: source, USERS: "ann:x"})
-    await create(manager, f"{target}_web", Labels={STACK_LABEL: target, **PROTECTED})
-    assert await admitted_users(manager, f"{target}_web") == ["ann:x"]
+async def test_route_follows_admins_while_users_come_and_go(manager: Api, source: str, target: str) -> None:
+    await define(manager, source, "ann:x")
+    await protect(manager, target)
     await add_deploy_user(manager, "alice")
+    assert await admitted_users(manager, f"{target}_web") == ["ann:x"]
+    await define(manager, source, "bob:x")
+    assert await admitted_users(manager, f"{target}_web") == ["bob:x"]
+    await remove_alice(manager)
+    assert await admitted_users(manager, f"{target}_web") == ["bob:x"]
+
+
+@pytest.mark.parametrize(("source", "target"), [("shop", "blog"), ("blog", "shop")])
+async def test_stack_with_deploy_users_starts_to_share_no_middleware(manager: Api, source: str, target: str) -> None:
+    await add_deploy_user(manager, "alice")
+    await define(manager, source, "ann:x")
+    await protect(manager, target)
     assert await admitted_users(manager, f"{target}_web") == "closed"
+
+
+async def test_removing_a_user_adds_no_conflicting_definition(manager: Api) -> None:
+    await add_deploy_user(manager, "alice")
+    await define(manager, "shop", "own:x")
+    await define(manager, "edge", "ann:x")
+    await protect(manager, "blog")
+    await remove_alice(manager)
+    assert await admitted_users(manager, "blog_web") == ["ann:x"]
+
+
+async def test_deploy_user_cannot_change_a_middleware_for_another_stack(manager: Api, alice: Headers) -> None:
+    await define(manager, "shop", "ann:x")
+    await protect(manager, "blog")
+    await define(manager, "rival", "other:x")
+    await add_deploy_user(manager, "alice")
+
+    await define(manager, "shop", "alice:x", alice)
+    assert await admitted_users(manager, "blog_web") == ["ann:x"]
+    await deploy_labels(manager, "shop", None, auth={USERS: "alice:x", "note": "an admin's unrelated change"})
+    assert await admitted_users(manager, "blog_web") == ["ann:x"]
+    await remove_alice(manager)
+    await define(manager, "rival", "other:y")
+    assert await admitted_users(manager, "blog_web") == ["ann:x"]
+
+
+async def test_deploy_user_cannot_remove_a_middleware_for_another_stack(manager: Api, alice: Headers) -> None:
+    await define(manager, "shop", "ann:x")
+    await protect(manager, "blog")
+    await define(manager, "rival", "other:x")
+    await add_deploy_user(manager, "alice")
+    await deploy_labels(manager, "shop", alice, auth={})
+    assert await admitted_users(manager, "blog_web") == ["ann:x"]
+
+    for user in ("ann:x", "bob:x"):  # an admin moves the definition, and then changes it
+        await define(manager, "rival", user)
+    assert await admitted_users(manager, "blog_web") == ["bob:x"]
+
+
+async def test_rollback_does_not_share_a_deploy_users_definition(manager: Api, alice: Headers) -> None:
+    await define(manager, "shop", "ann:x")
+    await protect(manager, "blog")
+    await add_deploy_user(manager, "alice")
+    await define(manager, "shop", "alice:x", alice)
+    await start_tasks(manager)
+    await define(manager, "shop", "bob:x")
+
+    (service,) = manager.store.view().find(Service, "name", "shop_auth")
+    await update(manager, service.id, {}, rollback="previous")
+    assert (await manager.get("/services/shop_auth"))["Spec"]["Labels"][USERS] == "alice:x"
+    assert await admitted_users(manager, "blog_web") == ["bob:x"]
+
+
+async def test_deploy_user_keeps_a_shared_middleware_without_reading_it(manager: Api, alice: Headers) -> None:
+    chain = {
+        "traefik.http.middlewares.auth.chain.middlewares": "login,key",
+        "traefik.http.middlewares.login.basicauth.users": "ann:private-hash",
+        "traefik.http.middlewares.key.headers.customrequestheaders.X-Key": "private-key",
+    }
+    await deploy_labels(manager, "edge", None, auth=chain)
+    await protect(manager, "shop")
+    await add_deploy_user(manager, "alice")
+    await protect(manager, "shop", alice, version="2")
+    assert await admitted_users(manager) == ["ann:private-hash"]
+
+    for path in ("/services", "/services/shop_web", PATH, f"{STACKS}/shop"):
+        status, body = await manager.call("GET", path, headers=alice)
+        assert status == 200
+        assert "private" not in str(body)
+    assert "private-key" in str(await manager.get(PATH))
+
+
+async def test_deploy_user_gets_no_other_middleware_of_the_same_stack(manager: Api, alice: Headers) -> None:
+    await deploy_labels(manager, "edge", None, auth={USERS: "ann:x", USERS.replace(".auth.", ".staff."): "bob:x"})
+    await protect(manager, "shop")
+    await add_deploy_user(manager, "alice")
+    await deploy_labels(manager, "shop", alice, web=traefik_labels(HOST, routers__r__middlewares="staff"))
+    assert await admitted_users(manager) == "closed"
+    await protect(manager, "shop", alice)
+    assert await admitted_users(manager) == ["ann:x"]
+
+
+async def test_stack_with_deploy_users_follows_a_longer_chain(manager: Api) -> None:
+    chain = "traefik.http.middlewares.auth.chain.middlewares"
+    members = {"traefik.http.middlewares.zip.compress": "true", USERS.replace(".auth.", ".login."): "ann:x"}
+    await deploy_labels(manager, "edge", None, auth={chain: "zip", **members})
+    await protect(manager, "shop")
+    await add_deploy_user(manager, "alice")
+    await deploy_labels(manager, "edge", None, auth={chain: "zip,login", **members})
+    assert await admitted_users(manager) == ["ann:x"]
 
 
 def path_router(rule: str = "") -> dict[str, Any]:
