@@ -15,6 +15,8 @@ from common.model.image_collection import ImageCollectionState
 
 MAX_MANIFEST = 4 << 20  # bytes; the minimum that the distribution spec requires
 MAX_REFERENCES = 4096  # per manifest; keeps store log entries small
+MAX_BUILDS_PER_IMAGE = 10
+MAX_BUILD_FIELD_LENGTH = 128
 
 
 class RegistryTag(Object, frozen=True, kw_only=True):
@@ -31,12 +33,17 @@ class RegistryTag(Object, frozen=True, kw_only=True):
 
 
 class ImageBuild(Spec, frozen=True, kw_only=True):
-    """Records that a client built an image under `tag`. Only clients interpret the digests `checkout` and `inputs`."""
+    """Records that a client built an image under `tag`. Only clients interpret `checkout`, `inputs` and `commit`.
+
+    Versions before 0.6.0 record no `commit` and `stack`.
+    """
 
     checkout: str = ""
     inputs: str = ""
     tag: str = ""
     at: datetime = EPOCH
+    commit: str = ""
+    stack: str = ""
 
 
 class RegistryManifest(Object, frozen=True, kw_only=True):
@@ -44,6 +51,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
 
     `subject` is the digest of the manifest that this one refers to. `artifact_type` is shown in the subject's referrers list.
     `collection` is set if only deploys have pushed the manifest, in which case it is deleted once nothing needs it.
+    `builds` were made ahead of a deploy, and `deployed_builds` as part of one.
     """
 
     repository: str
@@ -57,6 +65,7 @@ class RegistryManifest(Object, frozen=True, kw_only=True):
     artifact_type: str = ""
     collection: ImageCollectionState | None = None
     builds: list[ImageBuild] = []
+    deployed_builds: list[ImageBuild] = []
 
 
 class RegistryBlob(Object, frozen=True, kw_only=True):

@@ -48,6 +48,8 @@ class ImageBuildJson(TypedDict):
     Checkout: str
     Inputs: str
     At: Timestamp
+    Commit: NotRequired[str]
+    IsOfOtherStack: NotRequired[bool]
 
 
 class ImageBuildsJson(TypedDict):
@@ -56,3 +58,4 @@ class ImageBuildsJson(TypedDict):
     Latest: str
     Published: bool
     Builds: list[ImageBuildJson]
+    DeployedBuilds: NotRequired[list[ImageBuildJson]]

@@ -13,8 +13,8 @@ from common.auth import caller
 from common.errors import InvalidArgument, NotFound
 from common.model import RegistryManifest, RegistryTag
 from common.model.feature_gates import BUILD_RECORDS
-from common.model.registry import ImageBuild, repository_object_id, tag_id
-from common.responses.builds import ImageBuildsJson
+from common.model.registry import MAX_BUILD_FIELD_LENGTH, MAX_BUILDS_PER_IMAGE, ImageBuild, repository_object_id, tag_id
+from common.responses.builds import ImageBuildJson, ImageBuildsJson
 from common.text.image_reference import parse_reference
 from manager.api.base import Endpoints
 from manager.state.scoped_view import view_for_caller
@@ -23,8 +23,6 @@ from manager.validation.confinement import check_stack_access
 from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/stacks/{name}/images"
-MAX_BUILDS_PER_IMAGE = 10
-MAX_FIELD_LENGTH = 128
 
 
 class ImageBuildsApi(Endpoints):
@@ -33,7 +31,8 @@ class ImageBuildsApi(Endpoints):
 
     async def list_builds(self, request: web.Request) -> web.Response:
         """Return the builds of the tag `image`, newest first. `Published` means that a user has pushed the tag's current image."""
-        check_stack_access(request.match_info["name"], caller.current_caller())
+        stack = request.match_info["name"]
+        check_stack_access(stack, caller.current_caller())
         image = parse_reference(request.query.get("image", ""))
         await self._context.store.barrier()
         view = self._context.view
@@ -42,26 +41,28 @@ class ImageBuildsApi(Endpoints):
         manifests = view.find(RegistryManifest, "repository", image.path)
         builds = [(build, each.digest) for each in manifests for build in each.builds if build.tag == image.tag]
         builds.sort(key=lambda entry: entry[0].at, reverse=True)
+        deployed = [
+            (build, each.digest) for each in manifests for build in each.deployed_builds if build.tag == image.tag
+        ]
 
         tag = view.get(RegistryTag, tag_id(image.path, image.tag))
         latest = tag.digest if tag else ""
         response: ImageBuildsJson = {
             "Latest": latest,
             "Published": any(each.digest == latest and each.collection is None for each in manifests),
-            "Builds": [
-                {"Digest": digest, "Checkout": build.checkout, "Inputs": build.inputs, "At": timestamp_json(build.at)}
-                for build, digest in builds
-            ],
+            "Builds": [_build_json(build, digest, stack) for build, digest in builds],
+            "DeployedBuilds": [_build_json(build, digest, stack) for build, digest in deployed],
         }
         return http.json_response(response)
 
     async def record_build(self, request: web.Request) -> web.Response:
         """Record a build of `image`, which has a tag and a digest."""
-        check_stack_access(request.match_info["name"], caller.current_caller())
+        stack = request.match_info["name"]
+        check_stack_access(stack, caller.current_caller())
         image = parse_reference(request.query.get("image", ""))
         body = await http.read_json(request, ImageBuild)
-        if max(len(body.checkout), len(body.inputs)) > MAX_FIELD_LENGTH:
-            raise InvalidArgument(f"Checkout and Inputs must not exceed {MAX_FIELD_LENGTH} characters")
+        if max(len(body.checkout), len(body.inputs), len(body.commit)) > MAX_BUILD_FIELD_LENGTH:
+            raise InvalidArgument(f"Checkout, Inputs and Commit must not exceed {MAX_BUILD_FIELD_LENGTH} characters")
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, BUILD_RECORDS, "build records")
@@ -70,9 +71,21 @@ class ImageBuildsApi(Endpoints):
             if manifest is None:
                 raise NotFound(f"image {image} is not in the cluster's registry: build it again")
 
-            builds = [*manifest.builds, replace(body, tag=image.tag, at=view.now)]
+            builds = [*manifest.builds, replace(body, tag=image.tag, at=view.now, stack=stack)]
             return [PutObject(replace(manifest, builds=builds[-MAX_BUILDS_PER_IMAGE:]))], None
 
         await self._context.store.barrier()
         await self._context.transact(build)
         return http.empty_response()
+
+
+def _build_json(build: ImageBuild, digest: str, stack: str) -> ImageBuildJson:
+    """Omit the name of the build's stack, which a deploy user is not allowed to see."""
+    return {
+        "Digest": digest,
+        "Checkout": build.checkout,
+        "Inputs": build.inputs,
+        "At": timestamp_json(build.at),
+        "Commit": build.commit,
+        "IsOfOtherStack": build.stack not in ("", stack),
+    }

@@ -45,6 +45,7 @@ from manager.stacks.compose_import.planning import (
     plan_import,
     without_imported_ports,
 )
+from manager.stacks.deployed_builds import record_deployed_builds
 from manager.stacks.deployed_variables import check_client_read_env_files
 from manager.stacks.gitops import (
     disable_gitops_sync,
@@ -80,6 +81,7 @@ from manager.stacks.translate import prepare_deployment
 from manager.stacks.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variable_scope import record_shared_scope
 from manager.state import audit
+from manager.state.scoped_view import view_for_caller
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
@@ -202,7 +204,7 @@ class StacksApi(Endpoints):
 
         if body.build_attempt and body.source:
             _audit_as_commit(body.source.commit)
-        return await self._plan_or_apply(request, build, imported=body if is_import else None)
+        return await self._plan_or_apply(request, build, body)
 
     async def run_one_off(self, request: web.Request) -> web.Response:
         """Create a temporary job from the service in `Only`. The plan's only service step names the job."""
@@ -291,12 +293,12 @@ class StacksApi(Endpoints):
         return await self._commit_and_respond(lambda view: (disable_gitops_sync(view, name), None))
 
     async def _plan_or_apply(
-        self, request: web.Request, build: Callable[[StoreView], PlannedDeploy], imported: Deployment | None = None
+        self, request: web.Request, build: Callable[[StoreView], PlannedDeploy], deployment: Deployment | None = None
     ) -> web.Response:
         """Respond with the deploy's plan, and apply it unless the request is a `dry-run`."""
         dry_run, owners = http.query_bool(request, "dry-run"), await local_port_owners(request)
-        if imported:
-            owners = without_imported_ports(owners, imported, self._context.node_id)
+        if deployment and deployment.import_choice == IMPORT_PROJECT:
+            owners = without_imported_ports(owners, deployment, self._context.node_id)
 
         def build_changes(view: StoreView, has_fresh_reports: bool) -> tuple[Sequence[Change], DeployPlan]:
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
@@ -306,7 +308,12 @@ class StacksApi(Endpoints):
             planned = with_side_effects(view, planned)
             if dry_run:
                 return (), add_capacity_errors_to_plan(view, planned)
-            return planned.changes, without_reported_notes(view, planned.plan)
+            changes = [*planned.changes]
+            if deployment:
+                changes += record_deployed_builds(
+                    view_for_caller(view, caller.current_caller()), planned.plan.name, deployment
+                )
+            return changes, without_reported_notes(view, planned.plan)
 
         try:
             return http.json_response(await self._commit_with_fresh_reports(build_changes))

@@ -167,6 +167,7 @@ def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
         artifact_type=manifest.artifact_type,
         collection=ImageCollectionState() if _is_collectible(request, existing) else None,
         builds=existing.builds if existing else [],
+        deployed_builds=existing.deployed_builds if existing else [],
     )
     if existing is None:
         yield PutObject(record)

@@ -10,7 +10,7 @@ class GitRepository:
 
     def __init__(self, folder: Path) -> None:
         self.directory = folder
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         self.git("init", "-q", "-b", "main")
 
     def git(self, *args: str) -> str:

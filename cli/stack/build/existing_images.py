@@ -16,7 +16,7 @@ from cli.stack.build.flags import BuildFlags
 from cli.stack.build.image_sources import without_published_builds
 from cli.stack.build.images import build_project_images, find_tagged_build, target_image_name
 from cli.stack.build.inputs import BuildInputs
-from cli.stack.build.records import BuildRecords, record_builds
+from cli.stack.build.records import BuildRecords, ServiceBuilds, record_builds
 from cli.stack.build.running_images import fetch_running_images
 from cli.stack.checkout.shared_images import (
     built_image_name,
@@ -24,7 +24,7 @@ from cli.stack.checkout.shared_images import (
     find_required_builders,
     normalize_image_name,
 )
-from cli.stack.deployed.deployed_images import Image, fetch_revisions, read_deployed_image
+from cli.stack.deployed.deployed_images import Image, fetch_revisions, format_image, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
 
 
@@ -63,24 +63,35 @@ class _ExistingImages:
         self._records = BuildRecords(node, project, inputs, self._revisions)
 
     def choose(self, builders: list[str]) -> ChosenImages:
-        own = {name: image for name in builders if (image := self._find_own(name))}
+        builds = {name: self._records.find(name, skips_other_commits=True) for name in builders}
+        own = {name: image for name in builders if (image := self._find_own(name, builds[name]))}
         images = {**own}
         builder_by_service = {name: name for name in builders} | find_image_building_services(self._project)
         for name, builder in builder_by_service.items():
             if builder not in own and (image := self._find_deployed(name, builder)):
                 images[name] = image
+
+        for name, recorded in builds.items():
+            if recorded and (note := self._describe_choice(name, recorded, images.get(name))):
+                echo(escape_control_chars(f"{name}: {note}"), err=True)
         return ChosenImages(images, own)
 
-    def _find_own(self, name: str) -> Image | None:
-        builds = self._records.find(name)
+    def _find_own(self, name: str, builds: ServiceBuilds | None) -> Image | None:
         if builds is None:
             return find_tagged_build(self._node, target_image_name(self._node, self._project, name))
-        if builds.is_latest_foreign and not builds.own:
-            note = (
-                f"{name}: ignoring an image that another checkout has built; pass --build to run this checkout's code"
-            )
-            echo(escape_control_chars(note), err=True)
         return builds.own
+
+    def _describe_choice(self, name: str, builds: ServiceBuilds, image: Image | None) -> str:
+        """Return "" if the deployed image is the only candidate."""
+        if builds.own:
+            released = (read_deployed_image(revision, name).pin for revision in self._revisions)
+            return "" if builds.own in released else f"using the unreleased build {format_image(builds.own)}"
+        if not (builds.is_latest_foreign or builds.is_latest_of_other_stack):
+            return ""
+        skipped = "ignoring an image that another checkout, commit or stack has built from other files"
+        if image is None:
+            return skipped
+        return f"{skipped}, and using the deployed {format_image(image)}; pass --build to run this checkout's code"
 
     def _find_deployed(self, name: str, builder: str) -> Image | None:
         """Return the service's running image or, if the file names another tag, the last one that was deployed under that."""

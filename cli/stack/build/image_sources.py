@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.compose.find import ComposeProject
-from cli.escape import echo, escape_control_chars
 from cli.image_digest import resolve_image_digest
 from cli.show.status_area import StatusLines
 from cli.stack.build.code_digest import matches_code, record_code
@@ -33,6 +32,7 @@ from cli.stack.build.images import (
     target_image_name,
 )
 from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.prebuilt_images import choose_prebuilt_image
 from cli.stack.build.records import BuildRecords
 from cli.stack.checkout.shared_images import normalize_image_name
 from cli.stack.commit.request import build_deployment, send_deployment
@@ -183,24 +183,7 @@ class _ImageSelection:
     def find_prebuilt_images(self) -> dict[str, tuple[str, str]]:
         """Return the images for --no-build. Raises CliError if one was never built."""
         latest = find_built_images(self._node, self.project_without_published_builds())
-        return {name: self._avoid_foreign_build(name, image) for name, image in latest.items()}
-
-    def _avoid_foreign_build(self, name: str, latest: tuple[str, str]) -> tuple[str, str]:
-        builds = self._records.find(name)
-        if builds is None or not builds.is_latest_foreign:
-            return latest
-        if builds.own:
-            return builds.own
-        deployed = self._find_deployed(name)
-        if deployed.name == latest[0] and self._records.has_deployed_inputs(name):
-            return deployed.pin
-
-        # A pipeline's deploy job can lack the generated files that its build job had.
-        warning = (
-            f"WARNING: {name} gets an image that another checkout has built from other files, because of --no-build"
-        )
-        echo(escape_control_chars(warning), err=True)
-        return latest
+        return {name: choose_prebuilt_image(self._records, name, image) for name, image in latest.items()}
 
     def predict_image(self, name: str) -> tuple[str, str]:
         """Return the (image, digest) that a build would produce, as far as that is known."""

@@ -1,7 +1,8 @@
 """Records and finds the images that a checkout has built on a remote cluster without deploying them.
 
-All checkouts push to the same tag, so the tag does not show whose code it holds. A build belongs to the checkout that made it, and to
-every checkout with the same build inputs, such as the next job of a CI pipeline.
+All checkouts push to the same tag, and so do the stacks of a file with `image`, so the tag does not show whose code it holds. A build
+belongs to the checkout and stack that made it, and to every checkout with the same build inputs, such as the next job of a CI pipeline.
+The managers record the builds of deploys (manager/stacks/deployed_builds.py), which only --no-build can pass on to another stack.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.errors import ApiError
@@ -17,9 +19,12 @@ from cli.compose.find import ComposeProject
 from cli.names.older_managers import is_older_manager_error
 from cli.stack.build.images import target_image_name
 from cli.stack.build.inputs import BuildInputs
+from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.checkout.user import deploying_user
 from cli.stack.deployed.deployed_images import Image, find_release_time, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
+from common.fs.local_git import read_head_commit
+from common.text.image_reference import parse_reference
 
 if TYPE_CHECKING:
     from common.responses.builds import ImageBuildJson, ImageBuildsJson
@@ -29,11 +34,16 @@ if TYPE_CHECKING:
 class ServiceBuilds(NamedTuple):
     """Describes the builds of one service's tag.
 
-    `own` is the newest one that this checkout is allowed to use. `is_latest_foreign` means that the tag holds another checkout's.
+    - `own`: the newest one ahead of a deploy that this checkout is allowed to use.
+    - `is_latest_foreign`: the tag holds an unreleased one that it is not allowed to use.
+    - `is_latest_of_other_stack`: only other stacks have built the tag's image, from other files.
+    - `deployed_match`: an image that any stack's deploy has built from this checkout's files.
     """
 
     own: Image | None
     is_latest_foreign: bool
+    is_latest_of_other_stack: bool = False
+    deployed_match: Image | None = None
 
 
 def record_builds(
@@ -41,8 +51,9 @@ def record_builds(
 ) -> None:
     if not built or not _has_records(node, project):
         return
+    commit = _read_commit(project)
     for name, (image, digest) in built.items():
-        body = {"Checkout": _identify_checkout(project), "Inputs": inputs.create_record(name)}
+        body = {"Checkout": _identify_checkout(project), "Inputs": inputs.create_record(name), "Commit": commit}
         try:
             node.client.post(stack_api_path(project.name, "images"), body, image=f"{image}@{digest}")
         except ApiError as error:
@@ -65,7 +76,7 @@ class BuildRecords:
         self._inputs = inputs
         self._revisions = revisions
 
-    def find(self, name: str) -> ServiceBuilds | None:
+    def find(self, name: str, *, skips_other_commits: bool = False) -> ServiceBuilds | None:
         """Return None if builds are not recorded. The tag's newest image then counts as this checkout's, as in Compose."""
         if not _has_records(self._node, self._project):
             return None
@@ -82,26 +93,70 @@ class BuildRecords:
             return ServiceBuilds((image, latest), is_latest_foreign=False)
 
         builds = response["Builds"]
-        own = [build["Digest"] for build in builds if self._is_own(name, build, latest)]
+        own = [build["Digest"] for build in builds if self._is_own(name, build, latest, skips_other_commits)]
         released = [read_deployed_image(revision, name).digest for revision in self._revisions]
         foreign = {build["Digest"] for build in builds} - {*own, *released}
-        return ServiceBuilds((image, own[0]) if own else None, is_latest_foreign=latest in foreign)
+        deployed = response.get("DeployedBuilds", [])
+        matches = ((image, build["Digest"]) for build in deployed if self._has_same_inputs(name, build))
+        return ServiceBuilds(
+            own=(image, own[0]) if own else None,
+            is_latest_foreign=latest in foreign,
+            is_latest_of_other_stack=self._is_of_other_stack(name, latest, [*builds, *deployed]),
+            deployed_match=next(matches, None),
+        )
+
+    def find_deployed_under_tag(self, name: str) -> Image | None:
+        """Return the service's deployed image, unless the file now names another tag."""
+        if not self._revisions:
+            return None
+        deployed = read_deployed_image(self._revisions[-1], name)
+        names = (target_image_name(self._node, self._project, name), built_image_name(self._project, name))
+        return deployed.pin if deployed.name in names else None
+
+    def is_image_named(self, name: str) -> bool:
+        """Return whether the file selects a build by a digest, or by a tag that the service does not run yet."""
+        image = str(self._project.compose["services"][name].get("image") or "")
+        if "@" in image:
+            return True
+        has_tag = bool(image) and parse_reference(image).tag not in ("", "latest")
+        return has_tag and self.find_deployed_under_tag(name) is None
 
     def has_deployed_inputs(self, name: str) -> bool:
         """Return whether the service's deployed image was built from the files that this checkout has."""
         recorded = read_deployed_image(self._revisions[-1], name).build_inputs if self._revisions else ""
         return bool(recorded) and self._inputs.matches(name, recorded)
 
-    def _is_own(self, name: str, build: ImageBuildJson, latest: str) -> bool:
+    def _is_own(self, name: str, build: ImageBuildJson, latest: str, skips_other_commits: bool) -> bool:
         """Return whether the build belongs to this checkout, and no later release has superseded it."""
         released_at = find_release_time(self._revisions, name)
         built_at = datetime.fromisoformat(build["At"])
         is_current = built_at > released_at if released_at else build["Digest"] == latest
 
         if is_current and build["Checkout"] == _identify_checkout(self._project):
-            return True
-        has_same_inputs = bool(build["Inputs"]) and self._inputs.matches(name, build["Inputs"])
-        return has_same_inputs and (is_current or not self.has_deployed_inputs(name))
+            is_of_other_commit = skips_other_commits and build.get("Commit", "") not in ("", self._commit)
+            if not (is_of_other_commit or build.get("IsOfOtherStack")) or self.is_image_named(name):
+                return True
+        return self._has_same_inputs(name, build) and (is_current or not self.has_deployed_inputs(name))
+
+    def _is_of_other_stack(self, name: str, digest: str, builds: Sequence[ImageBuildJson]) -> bool:
+        history = (read_deployed_image(revision, name) for revision in self._revisions)
+        if any(each.digest == digest and each.build_inputs for each in history):
+            return False  # this stack has built it too, possibly before deploys were recorded
+        records = [build for build in builds if build["Digest"] == digest]
+        return bool(records) and all(
+            build.get("IsOfOtherStack") and not self._has_same_inputs(name, build) for build in records
+        )
+
+    def _has_same_inputs(self, name: str, build: ImageBuildJson) -> bool:
+        return bool(build["Inputs"]) and self._inputs.matches(name, build["Inputs"])
+
+    @cached_property
+    def _commit(self) -> str:
+        return _read_commit(self._project)
+
+
+def _read_commit(project: ComposeProject) -> str:
+    return read_head_commit(project.compose.directory)
 
 
 def _has_records(node: DeployTargetNode, project: ComposeProject) -> bool:

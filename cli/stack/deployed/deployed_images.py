@@ -31,6 +31,11 @@ class DeployedImage(NamedTuple):
         return self.name, self.digest
 
 
+def format_image(image: Image) -> str:
+    name, digest = image
+    return f"{name}@{digest}" if digest else name
+
+
 def fetch_revisions(client: DaemonClient, stack: str) -> list[RevisionJson]:
     try:
         deployed: StackDetailJson = client.get(stack_api_path(stack))

@@ -1,14 +1,17 @@
-"""Checks that a teammate's build reaches no service and no one-off command."""
+"""Checks that the build of a teammate, of another stack or of an abandoned commit reaches no service and no one-off command."""
 
 import json
+import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from tests.harness.git_repository import GitRepository
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import Target
 from tests.simulation.sequences.user import StackUser
 
 UNRELEASED = 987654321  # the end of the image's digest
+DOCKERFILE = f"FROM scratch\nLABEL image={UNRELEASED}\n"
 
 
 class BuildSteps:
@@ -18,10 +21,37 @@ class BuildSteps:
 
     def do_foreign_build(self, command: str) -> None:
         """Let a teammate build a branch, and then "run", "create", deploy with "no-build", or deploy with "up"."""
+        self._user.do_heal()
+        self._build_branch()
+        self._check_build_is_ignored(command)
+
+    def do_staging_build(self, command: str) -> None:
+        """Build other code under the same tags, in this checkout but for another stack. Continue as `foreign-build` does."""
         user = self._user
         user.do_heal()
-        self._build_branch()
+        with TemporaryDirectory(dir=user.directory.parent) as context:
+            Path(context, "Dockerfile").write_text(DOCKERFILE)
+            names = (service["Spec"]["Name"].replace("_", "-") for service in user.deployed().values())
+            file = user.directory / "staging.json"
+            file.write_text(json.dumps({"services": {name: {"image": name, "build": context} for name in names}}))
+            self._build("-p", "staging", "-f", file.name)
+            file.unlink()
+        self._check_build_is_ignored(command)
 
+    def do_abandoned_build(self) -> None:
+        """Build a commit, revert it, and run a command."""
+        user = self._user
+        user.do_heal()
+        released = (user.directory / "Dockerfile").read_text()
+        repository = GitRepository(user.directory)
+        repository.commit({"Dockerfile": DOCKERFILE})
+        self._build()
+        repository.commit({"Dockerfile": released})
+        self._check_build_is_ignored("run")
+        shutil.rmtree(user.directory / ".git")
+
+    def _check_build_is_ignored(self, command: str) -> None:
+        user = self._user
         before = self._specs()
         commands = {
             "run": ("compose", "run", "--detach", user.file.names.get("migrate", "")),
@@ -40,13 +70,16 @@ class BuildSteps:
 
     def _build_branch(self) -> None:
         user = self._user
-        files = user.file.files() | {"Dockerfile": f"FROM scratch\nLABEL image={UNRELEASED}\n"}
+        files = user.file.files() | {"Dockerfile": DOCKERFILE}
         with TemporaryDirectory(dir=user.directory.parent) as directory:
             for name, text in files.items():
                 path = Path(directory, name)
                 path.parent.mkdir(exist_ok=True)
                 path.write_text(text)
-            result = user.shoal("compose", "build", directory=Path(directory))
+            self._build(directory=Path(directory))
+
+    def _build(self, *options: str, directory: Path | None = None) -> None:
+        result = self._user.shoal("compose", *options, "build", directory=directory)
         require(result.code == 0, "build-succeeds", result.output)
 
     def _specs(self) -> dict[str, dict]:

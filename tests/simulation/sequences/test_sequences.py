@@ -138,6 +138,7 @@ SEQUENCES = {
     "prune before a rollback": (
         "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"
     ),
+    "builds of other stacks and commits": "edit build yes; staging-build no-build; staging-build run; abandoned-build",
     "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
     "plan of reverted code after a failed release": (
         f"edit build yes; up; {NEXT}; edit fault web-crash; detach; edit undo all; planned-up"

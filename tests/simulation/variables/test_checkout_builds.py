@@ -5,6 +5,7 @@ import pytest
 from cli.stack.deployed.node import DeployTargetNode
 from common.one_off import ONE_OFF_LABEL
 from manager.api import image_builds
+from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
 COMPOSE = """
@@ -116,3 +117,27 @@ def test_build_and_run_work_with_an_older_manager(laptop: Checkout, monkeypatch:
     monkeypatch.setattr(image_builds, "BUILD_RECORDS", "a feature that the managers lack")
     build(laptop, 2)
     assert run(laptop) == (2, 2)
+
+
+def commit(checkout: Checkout, release: int) -> None:
+    check_out(checkout, release)
+    GitRepository(checkout.directory).commit({})
+
+
+def test_run_skips_the_build_of_another_commit(laptop: Checkout) -> None:
+    commit(laptop, 2)
+    laptop.shoal("compose build")
+    commit(laptop, 1)
+    assert f"using the deployed {laptop.container()['Image']}" in laptop.shoal("compose run --detach web")
+    assert deployed(laptop, "migrate") == 1
+
+    laptop.shoal("up --wait --no-build")
+    assert deployed(laptop, "web") == 2
+
+
+def test_run_uses_a_build_that_was_committed_afterward(laptop: Checkout) -> None:
+    commit(laptop, 1)
+    build(laptop, 2)
+    commit(laptop, 2)
+    assert "web: using the unreleased build" in laptop.shoal("compose run --detach web")
+    assert deployed(laptop, "migrate") == 2
