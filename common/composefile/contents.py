@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from common.compose.ciphertext import has_ciphertext
 from common.compose.errors import ComposeError
-from common.compose.names import is_external_resource
+from common.compose.names import EXTENSION_KEY, is_external_resource
 from common.compose.values import as_list, as_str
 from common.composefile.load import MergedComposeFiles
 from common.limits import MAX_USER_FILE_SIZE
@@ -42,13 +42,22 @@ def skippable_secrets_or_configs(compose: MergedComposeFiles, section: str, only
     """Return the secrets or configs that can be skipped in compose mode, because they are missing and no service uses them."""
     if not compose.compose_mode:
         return set()
-    services = compose["services"]
-    used = {
-        as_str(entry.get("source") if isinstance(entry, dict) else entry, f"services.{name}.{section}")
-        for name in only or services
-        for entry in as_list(services[name].get(section), f"services.{name}.{section}")
-    }
+    used = {key for name in only or compose["services"] for key in _list_references(compose, name, section)}
     return {name for name, entry in compose[section].items() if name not in used and _is_missing(entry, compose)}
+
+
+def _list_references(compose: MergedComposeFiles, name: str, section: str) -> Iterator[str]:
+    """Yield the secrets or configs that a service mounts, or that its routes use. The service is not validated yet."""
+    service = compose["services"][name]
+    where = f"services.{name}.{section}"
+    for entry in as_list(service.get(section), where):
+        yield as_str(entry.get("source") if isinstance(entry, dict) else entry, where)
+
+    extension = service.get(EXTENSION_KEY)
+    if isinstance(extension, dict) and "web" in extension:
+        from common.compose.web import find_route_references  # projects without routes start faster
+
+        yield from find_route_references(extension["web"], section)
 
 
 def _is_missing(entry: dict[str, Any], compose: MergedComposeFiles) -> bool:

@@ -81,3 +81,23 @@ def test_edit_cannot_apply_half_of_a_rotation(laptop: Checkout, clone: Checkout,
     laptop.shoal("env set KEY=2")
     with pytest.raises(InvalidArgument, match="KEY has changed"):
         edit(clone, mem_limit="96m")
+
+
+@pytest.mark.parametrize(
+    ("section", "setting"), [("secrets", "basic_auth_secret: team"), ("configs", "errors: {503: team}")]
+)
+def test_edit_keeps_a_file_that_only_a_route_uses(
+    laptop: Checkout, clone: Checkout, section: str, setting: str
+) -> None:
+    route = f"{{address: 'shop.example.com:80', {setting}}}"
+    text = f"services: {{web: {{image: app, x-shoal: {{web: {route}}}}}}}\n{section}: {{team: {{file: team.txt}}}}"
+    laptop.write({"compose.yaml": text, "team.txt": "team:$apr1$salt$hash"})
+    laptop.shoal("up --wait")
+    routes = laptop.service()["Spec"]["Web"]
+
+    clone.write({"compose.yaml": text.replace("image: app", "image: app:2")})
+    assert "cannot read team.txt" in clone.shoal("up --wait", 15)
+    deployment = read_compose_project(str(clone.directory / "compose.yaml"), "shop", [f"{section}.team"], {})
+    clone.cluster.post(STACK_PATH, msgspec.to_builtins(deployment))
+    clone.cluster.wait(30)
+    assert (laptop.container()["Image"], laptop.service()["Spec"]["Web"]) == ("app:2", routes)
