@@ -25,6 +25,7 @@ from common.model import (
     User,
     Volume,
 )
+from common.model.kinds import kind_noun
 from common.project_paths import files_repository, is_files_repository
 from manager.state.bootstrap import is_predefined_network
 from manager.store.base import CommitEvent, StoredObject, StoreView, T
@@ -93,6 +94,15 @@ class StackOwnership:
 
 def is_shared_across_stacks(object: Network | Secret | Config) -> bool:
     return SHARED_LABEL in object.spec.labels
+
+
+def describe_shared_alternative(kind: type[Network | Secret | Config]) -> str:
+    """Advise a deploy user who cannot use an object. Labels are set on creation, and an object in use cannot be created again."""
+    if kind is Network:
+        command = f"shoal network create --driver overlay --label {SHARED_LABEL}= NAME"
+        return f"remove it from the service, whose routes do not need it, or use a network that an admin shares with `{command}`"
+    noun = kind_noun(kind)
+    return f"use a {noun} of the stack, or one that an admin shares with `shoal {noun} create --label {SHARED_LABEL}= NAME FILE`"
 
 
 def caller_owns_name(view: StoreView, caller: Caller, name: str) -> bool:

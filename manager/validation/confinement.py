@@ -47,9 +47,9 @@ from common.text.image_reference import parse_reference
 from common.web.service_routes import explicit_web_routes
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.scoped_view import (
-    SHARED_LABEL,
     StackOwnership,
     caller_owns_name,
+    describe_shared_alternative,
     is_shared_across_stacks,
     view_for_caller,
 )
@@ -319,7 +319,7 @@ class _ConfinementPolicy:
         ):
             yield (
                 f"is not allowed to use {kind_noun(type(target))} {target.spec.name}, which is not in one of your stacks "
-                f"(an admin can share it with the label {SHARED_LABEL})"
+                f"({describe_shared_alternative(type(target))})"
             )
 
     def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from common.auth.caller import current_caller
 from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument, NotFound
 from common.model import (
@@ -34,6 +35,7 @@ from common.web.service_routes import route_secret_and_config_ids
 from manager.registry.queries import repository_exists
 from manager.state.lookup import find_object, node_name, redact_if_hidden
 from manager.state.released_ports import has_released_ports
+from manager.state.scoped_view import caller_owns_name, describe_shared_alternative
 from manager.store.base import StoreView
 from manager.store.indices import (
     claimed_ports,
@@ -159,10 +161,10 @@ def _resolve_attachment(
 ) -> NetworkAttachmentConfig:
     network = find_object(view, Network, attachment.target)
     if network is None:
-        raise NotFound(
-            f"network {attachment.target} not found: services require a swarm-scoped network, so create it with the overlay driver",
-            ("network", attachment.target),
-        )
+        advice = "services require a swarm-scoped network, so create it with the overlay driver"
+        if not caller_owns_name(view, current_caller(), attachment.target):  # it may exist, but is hidden
+            advice = describe_shared_alternative(Network)
+        raise NotFound(f"network {attachment.target} not found: {advice}", ("network", attachment.target))
     if network.spec.ingress:
         raise InvalidArgument('Service cannot be explicitly attached to the ingress network "ingress"')
     for address in filter(None, (attachment.ipv4_address, attachment.ipv6_address)):

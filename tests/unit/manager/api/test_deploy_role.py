@@ -398,3 +398,23 @@ async def test_routes_are_limited_to_hostnames_allowed_by_admin(manager: Api, al
     await manager.post(
         f"/services/{created['ID']}/update", scaled_spec, alice, version=str(service["Version"]["Index"])
     )
+
+
+@pytest.mark.parametrize("service", ["web", "added"])
+@pytest.mark.parametrize("networks", [[], ["shared"]])
+async def test_advice_for_an_unshared_network_in_use_works(
+    manager: Api, alice: dict[str, str], service: str, networks: list[str]
+) -> None:
+    def request(key: str, image: str, names: list[str]) -> dict[str, Any]:
+        settings = {"image": image, "networks": names, "x-shoal": {"web": f"{key}.shop.internal:80"}}
+        return {"Project": {"services": {key: settings}, "networks": {name: {"external": True} for name in names}}}
+
+    await manager.post("/networks/create", {"Name": "proxy", "Driver": "overlay"})
+    await manager.post(f"{STACKS}/shop", request("web", "web:1", ["proxy"]))
+    _, text = await manager.expect_error("POST", f"{STACKS}/shop", request(service, "web:2", ["proxy"]), alice)
+    assert "remove it from the service" in text
+    assert "`shoal network create --driver overlay --label shoal.shared= NAME`" in text
+
+    await manager.post("/networks/create", {"Name": "shared", "Driver": "overlay", "Labels": {"shoal.shared": ""}})
+    await manager.post(f"{STACKS}/shop", request(service, "web:2", networks), alice)
+    assert f"{service}.shop.internal" in [route["Address"] for route in await manager.get("/shoal/v1/cluster/web")]
