@@ -9,8 +9,9 @@ from common.model.stack import FAILED, ROLLED_BACK
 from common.protocol.checkup import WARNING
 from common.text.commits import format_commit
 from manager.findings.finding import Finding, Kind
-from manager.stacks.builds import describe_sync_remedy, find_failing_build
+from manager.stacks.builds import find_failing_build
 from manager.stacks.deploy_history import find_latest_deploy
+from manager.state.commit_inputs import find_restricting_user
 from manager.state.progress import describe_revision
 from manager.store.base import StoreView
 
@@ -18,11 +19,11 @@ STACK_ALERT_PREFIX = "stack "  # distinguishes a stack's alert from that of a se
 
 
 def stack_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
-    yield from _sync_findings(stack)
+    yield from _sync_findings(view, stack)
     yield from _rollback_findings(view, stack)
 
 
-def _sync_findings(stack: Stack) -> Iterator[Finding]:
+def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
     """Report why a followed repository is not deployed. Each commit has its own alert, so each is notified once."""
     name = stack.spec.name
     if stack.sync_error:
@@ -34,7 +35,16 @@ def _sync_findings(stack: Stack) -> Iterator[Finding]:
         commit = format_commit(build.source.commit, build.source.subject)
         text = f"stack {name} cannot deploy commit {commit}: {build.error}"
         alert_subject = f"{STACK_ALERT_PREFIX}{name} at {format_commit(build.source.commit)}"
-        yield Finding(Kind.DEPLOY, WARNING, name, text, describe_sync_remedy(name), name, alert_subject)
+        yield Finding(Kind.DEPLOY, WARNING, name, text, _describe_sync_remedy(view, stack), name, alert_subject)
+
+
+def _describe_sync_remedy(view: StoreView, stack: Stack) -> str:
+    name = stack.spec.name
+    remedy = f"push a fix, or retry with `shoal stack sync {name}`; `shoal stack history --log {name}` shows the log"
+    if user := find_restricting_user(view, stack):
+        approval = f"an admin reviews the changes of user {user}, and runs `shoal stack sync --approve {name}`"
+        return f"if the commit needs more than the deploy role, {approval}; otherwise, {remedy}"
+    return remedy
 
 
 def _rollback_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:

@@ -119,7 +119,3 @@ def describe_sync_failure(stack: Stack) -> str:
     if stack.sync_error or build is None:
         return stack.sync_error
     return f"commit {format_commit(build.source.commit, build.source.subject)}: {build.error}"
-
-
-def describe_sync_remedy(stack: str) -> str:
-    return f"push a fix, or retry with `shoal stack sync {stack}`; `shoal stack history --log {stack}` shows the log"

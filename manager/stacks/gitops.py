@@ -34,7 +34,7 @@ from manager.stacks.planner import PlannedDeploy, plan_deploy
 from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state import pull_credentials
-from manager.state.commit_inputs import find_unapproved_user
+from manager.state.commit_inputs import find_restricting_user, find_unapproved_user
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import confine_deploy_user_spec
@@ -128,8 +128,8 @@ def find_build_caller(view: StoreView, stack: Stack) -> Caller:
 
 def describe_unapproved_changes(view: StoreView, stack: Stack) -> str:
     """Explain why the commits of a follow without --user are restricted. Return "" if they are not."""
-    user = find_unapproved_user(view, stack)
-    if not user or stack.follow is None or stack.follow.user:
+    user = find_restricting_user(view, stack)
+    if not user:
         return ""
     return (
         f"Commits have the deploy role, because user {user} changed the stack's variables, files or images. "

@@ -30,6 +30,11 @@ def find_unapproved_user(view: StoreView, stack: Stack) -> str:
     return stack.unapproved_user
 
 
+def find_restricting_user(view: StoreView, stack: Stack) -> str:
+    """Return the user whose changes restrict the stack's commits, or "". Approval does not lift the restrictions of --user."""
+    return find_unapproved_user(view, stack) if stack.follow and not stack.follow.user else ""
+
+
 def approve_variables(view: StoreView, stack: Stack) -> list[Change]:
     record = next(iter(view.find(StackVariables, "name", stack.spec.name)), None)
     if record is None or not _find_user_of_variables(view, record):

@@ -32,6 +32,7 @@ from common.model import (
     Task,
     TaskSpec,
     User,
+    UserSpec,
     Volume,
     VolumePlacement,
 )
@@ -284,16 +285,24 @@ class _ConfinementPolicy:
                 assert_never(rule)
 
     @cached_property
+    def _user(self) -> UserSpec | None:
+        """Return the caller's account. Commits and rollbacks act for users who may have been removed or promoted since."""
+        users = self._view.find(User, "name", self._caller.name)
+        return next((user.spec for user in users if user.spec.role == DEPLOY), None)
+
+    @cached_property
     def _granted_hostnames(self) -> dict[str, None]:
         """Return the caller's patterns as an ordered set."""
-        users = self._view.find(User, "name", self._caller.name)
-        return dict.fromkeys(pattern for user in users for pattern in user.spec.web)
+        return dict.fromkeys(self._user.web if self._user else ())
 
     def _hostname_violations(self, name: str) -> Iterator[str]:
         granted, private = self._granted_hostnames, private_hostname_patterns(self._caller.stacks)
-        if not (is_hostname_granted(name, granted) or is_hostname_granted(name, private)):
-            command = grant_command(self._caller.name, granted, name)
-            yield f"is not allowed to use the hostname {name} (an admin can allow it with `{command}`)"
+        if is_hostname_granted(name, granted) or is_hostname_granted(name, private):
+            return
+        reason = f"is not allowed to use the hostname {name}"
+        if self._user:
+            reason += f" (an admin can allow it with `{grant_command(self._user.name, granted, name)}`)"
+        yield reason
 
     def _mount_violations(self, mount: Mount) -> Iterator[str]:
         if mount.type not in ("volume", "tmpfs", "image"):

@@ -23,6 +23,7 @@ from manager.controllers.runner import run_controllers
 from manager.controllers.stack_builds import StackBuildController
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.findings.finding import Kind
+from manager.findings.stacks import stack_findings
 from manager.stacks.build_log import MAX_COMPRESSED_SIZE
 from manager.stacks.builds import with_build
 from manager.store.base import DeleteObject, PutObject
@@ -433,6 +434,29 @@ async def test_deploy_users_change_restricts_commits_until_an_admin_approves(
     await manager.call("POST", f"{PATH}/sync?approve=1")
     await leader.poll(60)
     assert leader.image == "web:3"
+
+
+@pytest.mark.parametrize("role", [None, "admin", DEPLOY])
+async def test_advice_for_a_commits_new_hostname_works_whatever_became_of_the_user(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository, role: str | None
+) -> None:
+    await enable_sync(manager)
+    await leader.poll()
+    await post_as_alice(manager, *USER_CHANGES["set"])
+    if role:
+        spec = UserSpec(name="alice", role=role, stacks=["shop"] if role == DEPLOY else [])
+        await manager.store.commit([PutObject(User(id="alice", spec=spec))])
+
+    repository.commit = "2" * 40
+    repository.web = {"image": "web:2", "x-shoal": {"web": "shop.example.com:80"}}
+    await leader.poll(60)
+    (finding,) = stack_findings(manager.store.view(), leader.stack)
+    assert ("shoal user update" in finding.text) == (role == DEPLOY)
+    assert "`shoal stack sync --approve shop`" in finding.remedy
+
+    await manager.call("POST", f"{PATH}/sync?approve=1")
+    await leader.poll(60)
+    assert leader.image == "web:2"
 
 
 @pytest.mark.parametrize("is_from_older_release", [False, True])
