@@ -124,12 +124,24 @@ def follow(
     announce_remote_target(session, "Stack", name)
     if user or timeout is not None:
         _check_builds_supported(session.client, name)
-    request = _fetch_kept_settings(session.client, name, repository) | request
+    previous = _fetch_kept_settings(session.client, name, repository)
+    request = previous | request
     files = _confirm_files(session.client, name, request)
     session.client.post(stack_api_path(name, "follow"), request, headers)
     print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
+    if previous:
+        _print_source_changes(name, previous, request | {"URL": normalize_git_url(repository)})
     if files:
         echo(f"Compose files: {', '.join(files)}")
+
+
+def _print_source_changes(stack: str, before: Mapping[str, Any], after: Mapping[str, Any]) -> None:
+    """Show what the command has switched, because the stack may have been chosen without -p."""
+    for key, noun in (("URL", "repository"), ("Branch", "branch"), ("Path", "path")):
+        old = before.get(key) or "(default)"
+        new = after.get(key) or "(default)"
+        if old != new:
+            echo(f"Stack {stack} switches from {noun} {old} to {new}")
 
 
 def _confirm_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) -> list[str]:

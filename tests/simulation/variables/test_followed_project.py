@@ -71,3 +71,10 @@ def test_new_commit_changes_only_the_services_that_refer_to_it(laptop: Checkout)
     follow(laptop, files)
     assert laptop.environment() == {"SHOAL_COMMIT": laptop.cluster.get(STACK_PATH)["Commit"]}
     assert laptop.service("db") == database
+
+
+def test_follow_names_the_branch_that_it_leaves(laptop: Checkout) -> None:
+    url = follow(laptop, {"compose.yaml": BASE})
+    assert "Stack shop switches from branch (default) to main\n" in laptop.shoal(f"stack follow --branch main {url}")
+    assert "switches" not in laptop.shoal(f"stack follow --every 5m {url}")
+    assert "Stack shop switches from branch main to feature\n" in laptop.shoal(f"stack follow --branch feature {url}")
