@@ -94,6 +94,7 @@ class ComposeProject(NamedTuple):
     keep_orphans: bool = False
     files: ProjectFiles = ProjectFiles()
     keeps_deployed_files: bool = False  # the command does not change the files of deployed project paths
+    keeps_deployed_services: bool = False  # --no-recreate
     files_source: str = ""  # "--file", "--path" or the source of COMPOSE_FILE; empty for the default files
     options: ComposeProjectOptions = ComposeProjectOptions()
     pulls_always: bool = False  # services with data follow their tags too

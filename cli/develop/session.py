@@ -26,11 +26,13 @@ from cli.service.health import fetch_service_health
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.show.tasks import IdToNameResolver
-from cli.stack.build.images import build_project_images
+from cli.stack.build.images import FullImagePlan
 from cli.stack.checkout.shared_images import find_image_building_services
-from cli.stack.commit.request import build_deployment, send_deployment
-from cli.stack.confirm.target import confirm_remote_target
+from cli.stack.checks.finding import Finding
+from cli.stack.checks.registry import FILE_CHECKS
+from cli.stack.confirm.target import check_remote_target
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.pipeline import Deploy
 from cli.stack.watch.monitor import DeploymentMonitor
 from common.compose.develop import REBUILD
 from common.compose.names import STACK_LABEL
@@ -161,13 +163,13 @@ class FileWatchSession:
         until = {name: self._change_logs[name].last_sequence for name in names}
         self._inherited_sequences.clear()  # the new tasks use new images
         _print_status(f"Building {', '.join(names)}")
+        images = FullImagePlan(node, project, StatusLines(names, quiet=self._hide_progress, live=False))
         try:
-            built = build_project_images(node, project, StatusLines(names, quiet=self._hide_progress, live=False))
-            plan = send_deployment(node, project, build_deployment(node, project, built))
+            plan = Deploy(node, project, images, checks=FILE_CHECKS).run()
         except CliError as error:
             _print_status(error.message)
             return
-        self.record_build(built)
+        self.record_build(images.built)
         for name in names:
             self._change_logs[name].drop_changes_built_into_image(until[name], resync=self._is_remote)
         self._deploy_monitor = DeploymentMonitor(client, plan)
@@ -244,12 +246,15 @@ class FileWatchSession:
                 syncer.start_sync(changes.pending_since(syncer.synced_sequence, syncer.start_sequence))
 
 
+def check_watch_target(session: CliSession, project: ComposeProject) -> list[Finding]:
+    action = f"syncs your edits to stack {project.name}"
+    return check_remote_target(session, action, project.compose, yes=project.is_confirmed)
+
+
 def create_watch_session(
     session: CliSession, project: ComposeProject, *, builds: bool = True, quiet: bool = False, prune: bool = False
 ) -> FileWatchSession:
-    """Confirm a remote target, and start to watch the files. Raises CliError and SilentExit."""
-    action = f"syncs your edits to stack {project.name}"
-    confirm_remote_target(session, action, project.compose, yes=project.is_confirmed)
+    """Start to watch the files. Raises CliError."""
     is_remote = DeployTargetNode(session.client).is_remote_for(project.compose)
     return FileWatchSession(session.client, project, builds=builds, quiet=quiet, prune=prune, is_remote=is_remote)
 

@@ -15,13 +15,12 @@ from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
 from cli.follow.project import describe_followed_files, find_followed_name, load_followed_project
 from cli.stack.build.flags import BuildFlags
-from cli.stack.build.prepare import build_images_and_deployment
+from cli.stack.build.prepare import plan_images
 from cli.stack.checkout.variables import require_stored_variables, warn_about_env_files
-from cli.stack.checks.deploy_checks import confirm_project_origin
 from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
 from cli.stack.commit.plan_masking import mask_plan_values
-from cli.stack.commit.request import send_deployment
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.pipeline import Deploy
 from common.compose.variables import SELECTION_VARIABLES, split_variable_key
 from common.protocol.checkout_job import CheckoutJob
 
@@ -56,14 +55,13 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):
         check_inside_checkout(project, root)
-    confirm_project_origin(node, project)
+    images = plan_images(node, project, LoggedStatusLines(project.compose["services"], events), BuildFlags())
+    deploy = Deploy(node, project, images)
+    deploy.confirm()
 
     events.send({"KeepsCheckout": _can_keep_checkout(project)})
-    lines = LoggedStatusLines(project.compose["services"], events)
-    body = build_images_and_deployment(node, project, lines, BuildFlags())
     # Without a directory, every clone of the repository counts as the same project.
-    body |= {"Source": job["source"], "BuildAttempt": job["attempt"], "Directory": ""}
-    plan = send_deployment(node, project, body)
+    plan = deploy.build_and_commit({"Source": job["source"], "BuildAttempt": job["attempt"], "Directory": ""})
 
     print_plan_notes(plan)
     print(*format_deploy_plan(mask_plan_values(plan, stored.values.values())), sep="\n")

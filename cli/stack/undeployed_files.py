@@ -9,7 +9,7 @@ from typing import Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.compose.find import ComposeProjectOptions
-from cli.escape import echo
+from cli.escape import echo, escape_control_chars
 from cli.stack.checkout.variables import load_stack_project
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
@@ -24,9 +24,8 @@ def warn_about_undeployed_files(
     specs = [service["Spec"] for service in services if _mounts_project_paths(service["Spec"])]
     if not specs:
         return
-    from cli.stack.commit.project_files import ProjectFileSender
     from cli.stack.deployed.node import DeployTargetNode  # imported lazily: most restarts do not need the planner
-    from common.composefile.normalize import normalize_project
+    from cli.stack.deployed.path_plan import PathPlanner
 
     with suppress(ApiError, CliError, ComposeError):
         project = load_stack_project(client, options)
@@ -34,9 +33,8 @@ def warn_about_undeployed_files(
         keys = {compose_service_key(spec["Name"], spec["Labels"]) for spec in own}
         if selected := sorted(keys & project.compose["services"].keys()):
             project = project._replace(only=selected, keeps_deployed_files=True)
-            sender = ProjectFileSender(DeployTargetNode(client), project, normalize_project(project.compose))
-            for note in sender.notes:
-                echo(note, err=True)
+            for note in PathPlanner(DeployTargetNode(client), project).plan().notes:
+                echo(escape_control_chars(note), err=True)
 
 
 def _mounts_project_paths(spec: Mapping[str, Any]) -> bool:

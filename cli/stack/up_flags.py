@@ -9,11 +9,9 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
-from cli.names.actions import request_start, stop_services_and_wait, wait_task_exit_codes
+from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
 from cli.names.services import compose_service_name
 from cli.service.health import ServiceHealth, fetch_service_health
-from cli.stack.commit.request import DeploymentBody, send_deployment
-from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.watch.logs import LOG_DRAIN_DELAY
 from cli.stack.watch.monitor import DeploymentMonitor
 from common.compose.names import STACK_LABEL
@@ -21,7 +19,7 @@ from common.compose.service_names import cluster_service_name, is_pre_start_job
 from common.composefile.normalize import drop_dependencies
 
 if TYPE_CHECKING:
-    from common.responses.plans import Plan, Step
+    from common.responses.plans import Plan
 
 PULL_POLICIES = ("always", "missing", "never")
 
@@ -51,39 +49,6 @@ def override_pull_policy(project: ComposeProject, policy: str) -> ComposeProject
 
     services = {name: override(service) for name, service in project.compose["services"].items()}
     return project._replace(compose=project.compose.with_services(services), pulls_always=policy == "always")
-
-
-def deploy_project(
-    node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, *, no_recreate: bool, no_start: bool
-) -> Plan:
-    """Send a deployment and return its plan. With `no_recreate`, deployed services are left out of it, and are only started."""
-    if not no_recreate:
-        return _send(node, project, body, no_start=no_start)
-
-    selected = project.only or project.compose["services"]
-    listed = node.client.get("/services", filters={"label": [f"{STACK_LABEL}={project.name}"]})
-    deployed = {key: service for service in listed if (key := compose_service_name(service)) in selected}
-    plan: Plan = {"Name": project.name, "Changed": False, "Steps": [], "Notes": []}
-    if missing := [key for key in selected if key not in deployed]:
-        plan = _send(node, project._replace(only=missing), {**body, "Only": missing}, no_start=no_start)
-
-    for service in deployed.values():
-        step: Step = {"Kind": "service", "Name": service["Spec"]["Name"], "Action": "keep"}
-        if service.get("Stopped") and not no_start:
-            step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
-            plan["Changed"] = True
-        plan["Steps"].append(step)
-    if deployed and not no_start:
-        request_start(node.client, [*deployed.values()])
-    return plan
-
-
-def _send(node: DeployTargetNode, project: ComposeProject, body: DeploymentBody, *, no_start: bool) -> Plan:
-    if no_start:
-        body = {**body, "NoStart": True}
-        if not send_deployment(node, project, body, dry_run=True).get("NoStart"):
-            raise CliError("the cluster runs an older release, which would start the services: upgrade it first")
-    return send_deployment(node, project, body)
 
 
 def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection[str]) -> None:

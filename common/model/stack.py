@@ -68,7 +68,7 @@ class EnvFileTemplate(Spec, frozen=True, kw_only=True):
 
 
 class SourceFile(Spec, frozen=True, kw_only=True):
-    """Records what one file supplied to an object. Only clients interpret it: see `Source` in cli/stack/checks/guard/sources.py."""
+    """Records what one file supplied to an object. Only clients interpret it: see `Source` in cli/stack/checkout/sources.py."""
 
     kind: str
     file: str = ""

@@ -19,20 +19,19 @@ from cli.service.health import fetch_service_health
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
-from cli.stack.build.existing_images import find_or_build_images
+from cli.stack.build.existing_images import MissingImagePlan
 from cli.stack.build.flags import BuildFlags
-from cli.stack.build.image_sources import prepare_project_images
-from cli.stack.build.running_images import replace_rolled_back_images
-from cli.stack.checks.database_ports import confirm_new_database_ports
-from cli.stack.checks.deploy_checks import confirm_project_origin, load_and_announce_project
+from cli.stack.build.prepare import plan_images
+from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
-from cli.stack.commit.request import build_deployment
 from cli.stack.current import announce_remote_project, current_project_name, find_project_services
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.down.teardown import remove_services
 from cli.stack.down.volume_scope import read_volume_scope
+from cli.stack.load import load_and_announce_project
 from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
-from cli.stack.up_flags import PULL_POLICIES, deploy_project, override_pull_policy
+from cli.stack.pipeline import Deploy
+from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from common.compose.names import STACK_LABEL
 
 _services_argument = names_argument("SERVICE", required=False)
@@ -64,24 +63,19 @@ def create(
     if build and no_build:
         raise CliError("--build and --no-build are mutually exclusive")
     project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
-    project = project._replace(is_confirmed=yes)
+    project = project._replace(is_confirmed=yes, keeps_deployed_services=no_recreate)
     if remove_orphans:
         project = project._replace(keep_orphans=False, remove_orphans=True)
     if pull:
         project = override_pull_policy(project, pull)
     node = DeployTargetNode(session.client)
-    confirm_project_origin(node, project)
-    confirm_new_database_ports(node.client, project, yes=yes)
 
     if no_build:
         lines = StatusLines(project.only or project.compose["services"])
-        built = prepare_project_images(node, project, lines, BuildFlags(no_build=True)).built
+        images = plan_images(node, project, lines, BuildFlags(no_build=True))
     else:
-        built = find_or_build_images(node, project, rebuild=build).images
-    if not build and not no_build:
-        built = replace_rolled_back_images(node.client, project, built)
-    body = build_deployment(node, project, built)
-    print_plan_notes(deploy_project(node, project, body, no_recreate=no_recreate, no_start=True))
+        images = MissingImagePlan(node, project, rebuild=build)
+    print_plan_notes(Deploy(node, project, images, CommitOptions(no_start=True)).run())
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose rm -f", "shoal compose rm -fsv db"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
@@ -20,15 +20,15 @@ from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
-from cli.stack.build.existing_images import ChosenImages, find_or_build_images
-from cli.stack.build.running_images import replace_rolled_back_images
-from cli.stack.checks.database_ports import confirm_new_database_ports
+from cli.stack.build.existing_images import MissingImagePlan
+from cli.stack.checks.registry import ONE_OFF_CHECKS
+from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
-from cli.stack.commit.request import build_deployment, send_deployment
 from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import load_current_project
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.run.dependencies import start_dependencies
+from cli.stack.pipeline import Deploy
+from cli.stack.run.dependencies import Dependencies
 from cli.stack.run.files import CopiedPath, OneOffFiles
 from cli.stack.run.mounts import RunMounts
 from cli.stack.run.one_off import run_attached_one_off, wait_for_one_off_task
@@ -38,6 +38,9 @@ from common.compose.values import as_key_value_map, as_labels
 from common.composefile.bind_mounts import first_relative_bind_source
 from common.notation.pairs import collect_environment
 from common.one_off import COPIES_FILES_LABEL
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
 
 
 class _OneOffFlags(NamedTuple):
@@ -122,7 +125,6 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     if flags.container_name:
         _check_name_is_free(session.client, flags.container_name)
     one_off = _with_overrides(project, name, flags, streams)
-    confirm_new_database_ports(session.client, one_off, yes=False)
     if flags.pull:  # not for the dependencies, which a different policy would restart
         one_off = override_pull_policy(one_off, _effective_pull_policy(node, flags.pull))
     one_off, copied_paths = _resolve_volume_options(node, one_off, name, flags.volume)
@@ -134,15 +136,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     files = OneOffFiles(session.client, copied_paths)
 
     project = project._replace(only=[name]) if flags.no_deps else project
-    chosen = _choose_images(node, project, one_off, flags)
-    if dependencies := [other for other in project.only if other != name]:
-        start_dependencies(node, project._replace(only=dependencies), chosen)
-    options: dict[str, bool | str] = {
-        "detach": flags.detach,
-        "use-aliases": flags.use_aliases,
-        "name": flags.container_name,
-    }
-    plan = send_deployment(node, one_off, build_deployment(node, one_off, chosen.images), one_off=options)
+    plan = _deploy(node, project, one_off, flags)
     print_plan_notes(plan)
     job = next(step["Name"] for step in plan["Steps"] if step["Kind"] == "service")
     if not flags.detach:
@@ -151,15 +145,23 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     print(job)
 
 
-def _choose_images(
-    node: DeployTargetNode, project: ComposeProject, one_off: ComposeProject, flags: _OneOffFlags
-) -> ChosenImages:
-    """Return the images of the command and its dependencies. `one_off` is the project with the command line applied."""
-    chosen = find_or_build_images(node, project, rebuild=flags.build)
-    if flags.build:
-        return chosen
-    images = replace_rolled_back_images(node.client, one_off._replace(only=project.only), chosen.images)
-    return chosen._replace(images=images)
+def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposeProject, flags: _OneOffFlags) -> Plan:
+    """Start the dependencies and the command, after one question. `one_off` is the project with the command line applied."""
+    options: dict[str, bool | str] = {
+        "detach": flags.detach,
+        "use-aliases": flags.use_aliases,
+        "name": flags.container_name,
+    }
+    images = MissingImagePlan(node, project, rebuild=flags.build, as_run=one_off._replace(only=project.only))
+    command = Deploy(node, one_off, images, CommitOptions(one_off=options), checks=ONE_OFF_CHECKS)
+    names = [name for name in project.only if name not in one_off.only]
+    if not names:
+        return command.run()
+
+    dependencies = Dependencies(node, project._replace(only=names), images, command.confirmation)
+    command.confirm(dependencies.check)
+    dependencies.start()
+    return command.build_and_commit()
 
 
 def _check_name_is_free(client: DaemonClient, name: str) -> None:

@@ -17,12 +17,15 @@ from cli.service.pinning import warn_unpinned_image
 from cli.service.watch import wait_for_service
 from cli.session import CliSession
 from cli.stack.arguments import stack_argument
+from cli.stack.build.plan import ImagePlan
+from cli.stack.checks.registry import FILE_CHECKS
+from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
 from cli.stack.commit.request import encode_deployment
-from cli.stack.commit.request import send_deployment as deploy_stack
 from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import load_current_project, require_current_project
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.pipeline import Deploy
 from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.images import LOCAL_PULL_POLICIES
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
@@ -104,7 +107,10 @@ def deploy(
         KeepNetworks=True,
         Origin=ProjectFiles.from_paths(compose.directory, _compose_paths(files)).as_origin(),
     )
-    plan = deploy_stack(DeployTargetNode(client), ComposeProject(name, compose), body, exit_code=1)
+    options = CommitOptions(body=body, exit_code=1)
+    plan = Deploy(
+        DeployTargetNode(client), ComposeProject(name, compose), ImagePlan(), options, checks=FILE_CHECKS
+    ).run()
     print_plan_notes(plan)
     changed = {step["Name"] for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "keep"}
     services = _report_steps(plan, _stack_services(client, name))

@@ -22,25 +22,25 @@ from cli.flags.typed import read_options
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.build.flags import BuildFlags
-from cli.stack.build.prepare import build_images_and_deployment
+from cli.stack.build.prepare import plan_images
 from cli.stack.checkout.server_env import ServerEnvFiles
-from cli.stack.checkout.source import read_checkout_source
 from cli.stack.checkout.variables import find_variable_sources
-from cli.stack.checks.database_ports import confirm_new_database_ports, warn_about_database_ports
-from cli.stack.checks.deploy_checks import confirm_project_origin, load_and_announce_project
+from cli.stack.checks.finding import Finding
+from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.compose_import import (
     add_import_steps,
-    confirm_import,
     follow_import,
     format_unaccepted_differences,
     has_active_import,
+    list_unaccepted_differences,
+    review_import,
 )
-from cli.stack.commit.moved_tags import deploy_confirming_moved_tags
 from cli.stack.commit.plan import format_deploy_plan, format_variable_sources, print_plan_notes
 from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.prefetch import prefetch_deploy_state
 from cli.stack.down.teardown import remove_stack
+from cli.stack.load import load_and_announce_project
 from cli.stack.options import (
     origin_yes_option,
     project_options,
@@ -48,9 +48,9 @@ from cli.stack.options import (
     remove_orphans_option,
     service_options,
 )
+from cli.stack.pipeline import Deploy
 from cli.stack.up_flags import (
     PULL_POLICIES,
-    deploy_project,
     override_pull_policy,
     recreate_unchanged_tasks,
     select_without_dependencies,
@@ -167,23 +167,25 @@ def up(session: CliSession, /, **given: Any) -> None:
         options = options._replace(names=tuple(project.options.services), exit_code_from=watched_service)
         options.warn_about_ignored()
         project = _apply_options(client, project, options)
-        confirm_project_origin(node, project)
         if options.dry_run:
             preview = _compute_plan(node, project, options.build_flags)
             _print_plan(preview, project, as_json=options.as_json, show_values=options.show_values)
             return
+        if server_env and has_active_import(client, project.name):
+            follow_import(client, project.name)
+            return
 
-        confirm_new_database_ports(client, project, yes=options.yes)
-        accepted: list[str] = []
+        lines = StatusLines(_selected_services(project), quiet=options.as_json)
+        images = plan_images(node, project, lines, options.build_flags)
+        deploy = Deploy(node, project, images, _choose_commit_options(project, options))
+        fields = _confirm(session, deploy, project, options)
         if server_env:
-            if has_active_import(client, project.name):
-                follow_import(client, project.name)
-                return
-            accepted = _preview_import(node, project, options)
             server_env.store()
 
         watcher = _create_watch_session(session, project, builds=not options.no_build) if options.watch else None
-        deployed = _build_and_deploy(node, project, options, accepted)
+        started_at = time.time()
+        deployed = _Deployed(node, project, deploy.build_and_commit(fields), lines, started_at)
+        _finish_commit(deployed, options)
 
     if options.import_project:
         deployed.lines.finish()
@@ -201,6 +203,7 @@ def up(session: CliSession, /, **given: Any) -> None:
 def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOptions) -> ComposeProject:
     """Return the project as the options modify it. Raises CliError if --exit-code-from names none of its services."""
     project = project._replace(import_choice=options.import_choice, is_confirmed=options.yes or options.dry_run)
+    project = project._replace(keeps_deployed_services=options.no_recreate)
     if options.remove_orphans:
         project = project._replace(keep_orphans=False, remove_orphans=True)
     if options.no_deps and options.names:
@@ -216,46 +219,50 @@ def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOpt
     return project
 
 
-def _preview_import(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> list[str]:
-    """Show the plan, and return the differences that the user accepts."""
-    preview = _compute_plan(node, project, options.build_flags)
-    if not options.as_json:
-        _print_plan(preview, project, as_json=False, show_values=False)
-        sys.stdout.flush()
-    return confirm_import(preview, yes=options.yes, can_prompt=not options.as_json)
+def _choose_commit_options(project: ComposeProject, options: UpOptions) -> CommitOptions:
+    fields: dict[str, Any] = {"RenewVolumes": options.renew_anon_volumes}
+    if options.force_recreate:
+        fields["Recreate"] = [*(options.names or _selected_services(project))]
+    return CommitOptions(fields, no_start=options.no_start, asks_about_tags=True)
+
+
+def _confirm(session: CliSession, deploy: Deploy, project: ComposeProject, options: UpOptions) -> dict[str, Any]:
+    """Confirm the deploy together with its import or watch. Return the fields that record what the user has accepted."""
+    accepted: dict[str, Any] = {}
+
+    def review() -> list[Finding]:
+        preview = _complete_plan(session.client, project, deploy.predict_plan())
+        if not options.as_json:
+            _print_plan(preview, project, as_json=False, show_values=False)
+            sys.stdout.flush()
+        if differences := list_unaccepted_differences(preview):
+            accepted["AcceptedDifferences"] = differences
+        return review_import(preview, yes=options.yes, can_prompt=deploy.confirmation.can_ask and not options.as_json)
+
+    if options.import_project:
+        deploy.confirm(review)
+    elif options.watch:
+        from cli.develop.session import check_watch_target
+
+        deploy.confirm(partial(check_watch_target, session, project))
+    else:
+        deploy.confirm()
+    return accepted
 
 
 def _selected_services(project: ComposeProject) -> list[str]:
     return list(project.only or project.compose["services"])
 
 
-def _build_and_deploy(
-    node: DeployTargetNode, project: ComposeProject, options: UpOptions, accepted_differences: list[str]
-) -> _Deployed:
-    services = _selected_services(project)
-    lines = StatusLines(services, quiet=options.as_json)
-    started_at = time.time()
-    source = read_checkout_source(project.compose.directory)  # the user may commit during the build
-
-    body = {
-        **build_images_and_deployment(node, project, lines, options.build_flags),
-        "Source": source,
-        "RenewVolumes": options.renew_anon_volumes,
-    }
-    if accepted_differences:
-        body["AcceptedDifferences"] = accepted_differences
+def _finish_commit(deployed: _Deployed, options: UpOptions) -> None:
+    plan = deployed.plan
     if options.force_recreate:
-        body["Recreate"] = [*(options.names or services)]
-    deploy = partial(deploy_project, node, project, no_recreate=options.no_recreate, no_start=options.no_start)
-    plan = deploy_confirming_moved_tags(deploy, body, yes=options.yes)
-    if options.force_recreate:
-        recreate_unchanged_tasks(node.client, plan, options.names or services)
+        recreate_unchanged_tasks(deployed.node.client, plan, options.names or _selected_services(deployed.project))
 
     if options.as_json or not options.import_project:  # the preview of an import has shown them
         print_plan_notes(plan)
     if options.as_json:
-        _print_plan(plan, project, as_json=True, show_values=options.show_values)
-    return _Deployed(node, project, plan, lines, started_at)
+        _print_plan(plan, deployed.project, as_json=True, show_values=options.show_values)
 
 
 def _wait_until_started(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
@@ -388,20 +395,20 @@ def plan(
     with prefetch_deploy_state(node, loader):
         server_env = ServerEnvFiles(session.client, loader) if import_project else None
         project = load_and_announce_project(session, loader, server_env)._replace(import_choice=import_choice)
-        confirm_project_origin(node, project._replace(is_confirmed=True))
-        result = _compute_plan(node, project, BuildFlags())
+        result = _compute_plan(node, project._replace(is_confirmed=True), BuildFlags())
     _print_plan(result, project, as_json=as_json, show_values=show_values)
     if result["Changed"]:
         raise SilentExit(EXIT_CHANGES_PENDING)
 
 
 def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
-    from cli.stack.build.image_sources import plan_without_building
+    deploy = Deploy(node, project, plan_images(node, project, StatusLines(()), flags))
+    return _complete_plan(node.client, project, deploy.preview(resolves_images=flags.pull != "never"))
 
-    plan = plan_without_building(node, project, flags)
-    warn_about_database_ports(node.client, project)
+
+def _complete_plan(client: DaemonClient, project: ComposeProject, plan: Plan) -> Plan:
     if project.import_choice == IMPORT_PROJECT:
-        plan = add_import_steps(node.client, project, plan)
+        plan = add_import_steps(client, project, plan)
     if sources := find_variable_sources(project):
         plan["Variables"] = sources
     return plan

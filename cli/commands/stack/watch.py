@@ -8,16 +8,17 @@ import click
 
 from cli.api.errors import EXIT_INTERRUPTED, SilentExit
 from cli.compose.find import ProjectLoader
-from cli.develop.session import create_watch_session
+from cli.develop.session import check_watch_target, create_watch_session
 from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
-from cli.stack.build.images import build_project_images
-from cli.stack.checks.deploy_checks import confirm_project_origin, load_and_announce_project
+from cli.stack.build.images import FullImagePlan
+from cli.stack.checks.registry import FILE_CHECKS, SETTING_CHECKS
 from cli.stack.commit.plan import print_plan_notes
-from cli.stack.commit.request import build_deployment, send_deployment
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.load import load_and_announce_project
 from cli.stack.options import project_options, project_options_from, service_options
+from cli.stack.pipeline import Deploy
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
@@ -37,15 +38,15 @@ def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, yes: bo
     client = session.client
     project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))
     project = project._replace(is_confirmed=yes)
-    confirm_project_origin(DeployTargetNode(client), project)
+    node = DeployTargetNode(client)
+    images = FullImagePlan(node, project, StatusLines(project.only or project.compose["services"], quiet=quiet))
+    deploy = Deploy(node, project, images, checks=SETTING_CHECKS if no_up else (*SETTING_CHECKS, *FILE_CHECKS))
+    deploy.confirm(lambda: check_watch_target(session, project))
     with create_watch_session(session, project, quiet=quiet, prune=prune) as watcher:
         plan = None
         if not no_up:
-            lines = StatusLines(project.only or project.compose["services"], quiet=quiet)
-            node = DeployTargetNode(client)
-            built = build_project_images(node, project, lines)
-            watcher.record_build(built)
-            plan = send_deployment(node, project, build_deployment(node, project, built))
+            plan = deploy.build_and_commit()
+            watcher.record_build(images.built)
             print_plan_notes(plan)
         try:
             watcher.run(plan)

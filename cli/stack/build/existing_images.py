@@ -11,13 +11,14 @@ from typing import NamedTuple
 from cli.compose.find import ComposeProject
 from cli.escape import echo, escape_control_chars
 from cli.show.status_area import StatusLines
-from cli.stack.build.config import plan_builds
+from cli.stack.build.config import ServiceImageBuild, plan_builds
 from cli.stack.build.flags import BuildFlags
 from cli.stack.build.image_sources import without_published_builds
-from cli.stack.build.images import build_project_images, find_tagged_build, target_image_name
+from cli.stack.build.images import build_project_images, find_tagged_build, name_unbuilt_images, target_image_name
 from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.build.records import BuildRecords, ServiceBuilds, record_builds
-from cli.stack.build.running_images import fetch_running_images
+from cli.stack.build.running_images import fetch_running_images, replace_rolled_back_images
 from cli.stack.checkout.shared_images import (
     built_image_name,
     find_image_building_services,
@@ -35,24 +36,67 @@ class ChosenImages(NamedTuple):
     own: dict[str, Image]
 
 
-def find_or_build_images(node: DeployTargetNode, project: ComposeProject, *, rebuild: bool) -> ChosenImages:
-    """Return the images of the selected services. Build those that are missing, or all with `rebuild`. Raises CliError."""
-    lines = StatusLines(project.only or project.compose["services"])
-    project = without_published_builds(node, project, lines, BuildFlags(build=rebuild, no_build=not rebuild))
-    builds = plan_builds(project)
-    inputs = BuildInputs(project, builds)
+class MissingImagePlan(ImagePlan):
+    """Builds the images that are missing, or all with `rebuild`. `as_run` is the project with the command line applied."""
 
-    chosen = ChosenImages({}, {})
-    if builds and not rebuild:
-        chosen = _ExistingImages(node, project, inputs).choose([*builds])
-    if all(name in chosen.images for name in find_required_builders(project)):
-        return chosen
+    def __init__(
+        self, node: DeployTargetNode, project: ComposeProject, *, rebuild: bool, as_run: ComposeProject | None = None
+    ) -> None:
+        super().__init__()
+        self._node = node
+        self._given = project
+        self._as_run = as_run or project
+        self._rebuild = rebuild
+        self._lines = StatusLines(project.only or project.compose["services"])
 
-    inputs.confirm_unfetched(builds.keys() - chosen.images.keys(), prompt=not project.is_confirmed)
-    images = build_project_images(node, project, lines, inputs, chosen.images)
-    new = {name: image for name, image in images.items() if name not in chosen.images}
-    record_builds(node, project, inputs, new)
-    return ChosenImages(images, chosen.own | new)
+    @cached_property
+    def _project(self) -> ComposeProject:
+        flags = BuildFlags(build=self._rebuild, no_build=not self._rebuild)
+        return without_published_builds(self._node, self._given, self._lines, flags)
+
+    @cached_property
+    def _builds(self) -> dict[str, ServiceImageBuild]:
+        return plan_builds(self._project)
+
+    @cached_property
+    def _inputs(self) -> BuildInputs:
+        return BuildInputs(self._project, self._builds)
+
+    @cached_property
+    def _existing(self) -> ChosenImages:
+        if self._rebuild or not self._builds:
+            return ChosenImages({}, {})
+        return _ExistingImages(self._node, self._project, self._inputs).choose([*self._builds])
+
+    @property
+    def has_pending_builds(self) -> bool:
+        return any(name not in self._existing.images for name in find_required_builders(self._project))
+
+    def describe_unfetched(self) -> list[str]:
+        if not self.has_pending_builds:
+            return []
+        return self._inputs.describe_unfetched(sorted(self._builds.keys() - self._existing.images.keys()))
+
+    def predict(self) -> dict[str, Image]:
+        return name_unbuilt_images(self._node, self._project, self._builds) | self._existing.images
+
+    def build(self) -> ProjectImages:
+        return ProjectImages(self.chosen.images)
+
+    @cached_property
+    def chosen(self) -> ChosenImages:
+        """The images of the selected services. Reading it runs the pending builds."""
+        chosen = self._build_missing() if self.has_pending_builds else self._existing
+        if self._rebuild:
+            return chosen
+        return chosen._replace(images=replace_rolled_back_images(self._node.client, self._as_run, chosen.images))
+
+    def _build_missing(self) -> ChosenImages:
+        existing = self._existing
+        images = build_project_images(self._node, self._project, self._lines, self._inputs, existing.images)
+        new = {name: image for name, image in images.items() if name not in existing.images}
+        record_builds(self._node, self._project, self._inputs, new)
+        return ChosenImages(images, existing.own | new)
 
 
 class _ExistingImages:

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from enum import Enum, auto
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
@@ -32,11 +32,10 @@ from cli.stack.build.images import (
     target_image_name,
 )
 from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.build.prebuilt_images import choose_prebuilt_image
 from cli.stack.build.records import BuildRecords
 from cli.stack.checkout.shared_images import normalize_image_name
-from cli.stack.commit.request import build_deployment, send_deployment
-from cli.stack.confirm.differences import CheckoutDifference, confirm_differences
 from cli.stack.deployed.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.images import UNBUILT_DIGEST, code_input_key
@@ -51,13 +50,6 @@ _MAX_CONCURRENT_LOOKUPS = 8  # by default, sshd allows 10 sessions on a shared l
 _QUIET_PERIOD = 2.0  # seconds before a slow lookup is reported
 
 
-class ProjectImages(NamedTuple):
-    """Holds (image, digest) for the services that run a built image, and the `BuildInputs` of the deployment."""
-
-    built: dict[str, tuple[str, str]]
-    build_inputs: dict[str, str]
-
-
 class _Source(Enum):
     BUILD = auto()
     EXISTING = auto()
@@ -70,25 +62,69 @@ class _ImageState(Enum):
     CHANGED = auto()
 
 
-def prepare_project_images(
-    node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags
-) -> ProjectImages:
-    """Build or find the images of the services that do not use a published one. Raises CliError."""
-    selection = _ImageSelection(node, project, flags, lines)
-    remaining = selection.project_without_published_builds()
-    if flags.no_build:
-        return ProjectImages(selection.find_prebuilt_images(), {})
+class ChangedImagePlan(ImagePlan):
+    """Builds or finds the images of the services that do not use a published one. An image is built if its inputs have changed."""
 
-    unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
-    if unfetched := selection.describe_unfetched():
-        lines.finish()
-        confirm_differences([*map(CheckoutDifference, unfetched)], prompt=not project.is_confirmed)
-    built = build_project_images(node, remaining, lines, selection.inputs, unchanged)
-    lines.finish()
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, lines: StatusLines, flags: BuildFlags) -> None:
+        super().__init__()
+        self._node = node
+        self._project = project
+        self._lines = lines
+        self._flags = flags
 
-    inputs = {name: selection.record_inputs(name) for name in selection.builds}
-    inputs |= {code_input_key(name): record_code(project, selection.builds, name) for name in selection.published}
-    return ProjectImages(built, inputs)
+    @cached_property
+    def _selection(self) -> _ImageSelection:
+        return _ImageSelection(self._node, self._project, self._flags, self._lines)
+
+    @cached_property
+    def _prebuilt(self) -> dict[str, tuple[str, str]]:
+        return self._selection.find_prebuilt_images()
+
+    @cached_property
+    def _repeated(self) -> dict[str, tuple[str, str]]:
+        return self._selection.predict_repeated_builds()
+
+    @property
+    def has_pending_builds(self) -> bool:
+        if self._flags.no_build:
+            return False
+        return any(state is not _ImageState.UNCHANGED for state in self._selection.states.values())
+
+    def describe_unfetched(self) -> list[str]:
+        return [] if self._flags.no_build else self._selection.describe_unfetched()
+
+    def predict(self) -> dict[str, tuple[str, str]]:
+        if self._flags.no_build:
+            return self._prebuilt
+        return {name: self._selection.predict_image(name) for name in self._selection.states} | self._repeated
+
+    def annotate(self, plan: Plan) -> Plan:
+        if self._flags.no_build:
+            return plan
+        for step in plan["Steps"]:
+            for field in (*step.get("Fields", ()), *step.get("Shown", ())):
+                if UNBUILT_DIGEST in (value := field.get("New", "")):
+                    field["New"] = value.replace(f"@{UNBUILT_DIGEST}", " (to be built)")
+
+        if unknown := [*self._selection.find_services(_ImageState.UNKNOWN), *self._repeated]:
+            note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
+            plan["Notes"] = [*(plan.get("Notes") or ()), note]
+        return plan
+
+    def build(self) -> ProjectImages:
+        if self._flags.no_build:
+            return ProjectImages(self._prebuilt)
+
+        selection = self._selection
+        unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
+        remaining = selection.project_without_published_builds()
+        built = build_project_images(self._node, remaining, self._lines, selection.inputs, unchanged)
+        self._lines.finish()
+
+        inputs = {name: selection.record_inputs(name) for name in selection.builds}
+        for name in selection.published:
+            inputs[code_input_key(name)] = record_code(self._project, selection.builds, name)
+        return ProjectImages(built, inputs)
 
 
 def without_published_builds(
@@ -96,38 +132,6 @@ def without_published_builds(
 ) -> ComposeProject:
     """Return the project without the `build` of the services that run a published image."""
     return _ImageSelection(node, project, flags, lines).project_without_published_builds()
-
-
-def plan_without_building(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
-    """Return the project's plan without building. An image counts as changed if its build inputs have. Raises CliError."""
-    selection = _ImageSelection(node, project, flags, StatusLines(()))
-    if flags.no_build:
-        built = selection.find_prebuilt_images()
-        return _request_plan(node, project, built, flags)
-
-    expected = {name: selection.predict_image(name) for name in selection.states}
-    repeated = selection.predict_repeated_builds()
-    plan = _request_plan(node, project, expected | repeated, flags)
-    for step in plan["Steps"]:
-        for field in (*step.get("Fields", ()), *step.get("Shown", ())):
-            if UNBUILT_DIGEST in (value := field.get("New", "")):
-                field["New"] = value.replace(f"@{UNBUILT_DIGEST}", " (to be built)")
-
-    if unfetched := selection.describe_unfetched():
-        plan["Notes"] = [*(plan.get("Notes") or ()), *unfetched]
-    if unknown := [*selection.find_services(_ImageState.UNKNOWN), *repeated]:
-        note = f"Images were not built, so this plan may not include image changes for: {', '.join(unknown)}"
-        plan["Notes"] = [*(plan.get("Notes") or ()), note]
-    return plan
-
-
-def _request_plan(
-    node: DeployTargetNode, project: ComposeProject, built: Mapping[str, tuple[str, str]], flags: BuildFlags
-) -> Plan:
-    body = build_deployment(node, project, built)
-    if flags.pull == "never":  # an empty pin skips the lookup, so a file can be checked before its images are loaded
-        body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
-    return send_deployment(node, project, body, dry_run=True)
 
 
 class _ImageSelection:

@@ -21,8 +21,9 @@ from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
 from cli.stack.build.config import ServiceImageBuild, plan_builds
 from cli.stack.build.inputs import BuildInputs, ContextScope
+from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, find_required_builders
-from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.commit.request import validate_project
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.errors import ComposeError
 from common.compose.images import UNBUILT_DIGEST
@@ -59,8 +60,8 @@ def build_project_images(
     shared = find_image_building_services(project)
     # With a pin, the daemon skips the registry.
     unbuilt = {name: (image, "") for name, image in images.items() if name not in shared}
-    unbuilt |= {name: (target_image_name(node, project, name), UNBUILT_DIGEST) for name in builds}
-    send_deployment(node, project, build_deployment(node, project, unbuilt), dry_run=True)
+    unbuilt |= name_unbuilt_images(node, project, builds)
+    validate_project(node, project, unbuilt)
 
     images |= {name: _pin_image(*result) for name, result in results.items()}
     builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images)
@@ -68,6 +69,35 @@ def build_project_images(
         results[name] = builder.build_and_publish(name, build)
     lines.finish()
     return results
+
+
+def name_unbuilt_images(
+    node: DeployTargetNode, project: ComposeProject, names: Iterable[str]
+) -> dict[str, tuple[str, str]]:
+    """Return the (image, digest) that stands for each service's build in a dry run."""
+    return {name: (target_image_name(node, project, name), UNBUILT_DIGEST) for name in names}
+
+
+class FullImagePlan(ImagePlan):
+    """Builds every image, as `watch` does. `built` holds the result."""
+
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, lines: StatusLines) -> None:
+        super().__init__()
+        self._node = node
+        self._project = project
+        self._lines = lines
+        self.built: dict[str, tuple[str, str]] = {}
+
+    @property
+    def has_pending_builds(self) -> bool:
+        return bool(plan_builds(self._project))
+
+    def predict(self) -> dict[str, tuple[str, str]]:
+        return name_unbuilt_images(self._node, self._project, plan_builds(self._project))
+
+    def build(self) -> ProjectImages:
+        self.built = build_project_images(self._node, self._project, self._lines)
+        return ProjectImages(self.built)
 
 
 @dataclass(eq=False)

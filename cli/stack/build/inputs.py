@@ -24,7 +24,6 @@ from cli.build.unfetched import describe_unfetched_files
 from cli.compose.find import ComposeProject
 from cli.stack.build.checkout_digest import digest_build_inputs
 from cli.stack.build.config import ServiceImageBuild
-from cli.stack.confirm.differences import CheckoutDifference, confirm_differences
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
 from common.fs.file_tree import TreeEntry
 
@@ -80,10 +79,6 @@ class BuildInputs:
                 if tree := self.scan(name, ContextScope.USED):
                     warnings += describe_unfetched_files(tree, sources.location, sources.contexts)
         return [*dict.fromkeys(warnings)]
-
-    def confirm_unfetched(self, names: Iterable[str], *, prompt: bool) -> None:
-        if unfetched := self.describe_unfetched(sorted(names)):
-            confirm_differences([*map(CheckoutDifference, unfetched)], prompt=prompt)
 
     def create_record(self, name: str) -> str:
         return self._compute_record(name, self.uploaded_scopes.get(name))

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from cli.compose.find import ComposeProject
-from common.fs.local_git import find_work_tree, query_git, read_head_commit
+from common.fs.local_git import find_work_tree, query_git
 from common.text.commits import SHORT_COMMIT_LENGTH
 
 if TYPE_CHECKING:
@@ -45,13 +45,12 @@ def has_commit(directory: str, commit: str) -> bool:
     return bool(query_git(Path(directory), "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"))
 
 
-def describe_missing_commit(project: ComposeProject, source: SourceJson | None) -> str:
-    """Return a warning if the deployed commit, the RevisionSource `source`, is not in the history of the checkout's."""
+def describe_missing_commit(project: ComposeProject, head: str, source: SourceJson | None) -> str:
+    """Return a warning if the deployed commit, the RevisionSource `source`, is not in the history of `head`."""
     if not source:
         return ""
     directory = Path(project.compose.directory)
     commit = source["Commit"]
-    head = read_head_commit(project.compose.directory)
     if head in ("", commit):
         return ""
 

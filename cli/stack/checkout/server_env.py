@@ -16,7 +16,7 @@ from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.env_import import ImportedFile, as_literal_entries
 from cli.compose.find import ProjectLoader
 from cli.escape import echo, escape_control_chars
-from cli.stack.checkout.source import is_committed_file
+from cli.stack.checkout.git_status import is_committed_file
 from common.compose.variables import (
     DOTENV,
     LOCAL_ONLY_VARIABLES,

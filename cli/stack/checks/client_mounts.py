@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from cli.compose.find import ComposeProject
-from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checks.finding import Finding, Severity
+from cli.stack.deployed.stack import DeployedStack
 from common.composefile.bind_mounts import project_bind_sources
 from common.composefile.project_paths import PATHS_KEY, find_project_paths
 from common.project_paths import display_path
 
 
-def find_bind_mount_notes(node: DeployTargetNode, project: ComposeProject) -> list[str]:
-    """Return the notes for a deploy that does not send the project's paths. Raises ComposeError."""
+def check_bind_mounts(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
+    if stack.sent_project is None or stack.receives_paths:
+        return []
+    return [Finding(note, Severity.NOTE, in_plan=True) for note in _list_notes(stack, checkout.project)]
+
+
+def _list_notes(stack: DeployedStack, project: ComposeProject) -> list[str]:
     if not project.compose.compose_mode:
-        return _describe_invisible_paths(node, project)
+        return _describe_invisible_paths(stack, project)
     if not project.compose.extension:
         return []
     paths = find_project_paths(project.compose)
@@ -26,7 +33,7 @@ def find_bind_mount_notes(node: DeployTargetNode, project: ComposeProject) -> li
     return notes
 
 
-def _describe_invisible_paths(node: DeployTargetNode, project: ComposeProject) -> list[str]:
+def _describe_invisible_paths(stack: DeployedStack, project: ComposeProject) -> list[str]:
     """Warn that `stack deploy`, as in Docker Swarm, mounts the nodes' paths instead of this machine's."""
     compose = project.compose
     sources = [
@@ -34,7 +41,7 @@ def _describe_invisible_paths(node: DeployTargetNode, project: ComposeProject) -
         for name in project.only or compose["services"]
         for source in dict.fromkeys(project_bind_sources(name, compose))
     ]
-    if not sources or node.sees_project_files(compose):
+    if not sources or stack.sees_project_files:
         return []
     return [
         f"WARNING: service {service} mounts {source}, but the daemon cannot see this machine's files. The task gets "

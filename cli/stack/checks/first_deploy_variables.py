@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from cli.compose.find import ComposeProject
-from cli.stack.confirm.differences import CheckoutDifference
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checks.finding import Finding, Severity
+from cli.stack.deployed.stack import DeployedStack
 from common.compose.errors import ComposeError
 from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.variables import is_project_key, split_variable_key
@@ -14,11 +15,11 @@ from common.composefile.interpolate import interpolate, referenced_variables
 from common.composefile.load import MergedComposeFiles
 
 
-def find_defaulted_variables(project: ComposeProject) -> list[CheckoutDifference]:
+def check_defaulted_variables(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     """An import from Compose is exempt, because it is compared with the running containers."""
-    compose = project.compose
+    compose = checkout.project.compose
     imported = {key: value for key, value in compose.variables.stored.values.items() if not is_project_key(key)}
-    if not imported or project.import_choice == IMPORT_PROJECT:
+    if stack.revision or not imported or checkout.project.import_choice == IMPORT_PROJECT:
         return []
 
     settings = _index_settings(compose)
@@ -27,7 +28,7 @@ def find_defaulted_variables(project: ComposeProject) -> list[CheckoutDifference
         file, name = split_variable_key(key)
         if name in settings and _is_unset(compose, name) and _would_change(compose, settings[name], name, value):
             names_by_file[file].append(name)
-    return [CheckoutDifference(_describe(file, names), stops_script=True) for file, names in names_by_file.items()]
+    return [Finding(_describe(file, names), Severity.STOP) for file, names in names_by_file.items()]
 
 
 def _index_settings(compose: MergedComposeFiles) -> dict[str, list[Any]]:

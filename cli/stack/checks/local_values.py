@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from cli.compose.find import ComposeProject
-from cli.stack.checkout.source import is_committed_file
-from cli.stack.confirm.differences import CheckoutDifference
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.settings import Setting
+from cli.stack.checks.finding import Finding
+from cli.stack.checks.guard.last_deploy import LastDeploy
+from cli.stack.deployed.stack import DeployedStack
 from common.compose.variables import (
     COMMIT_VARIABLE,
     LOCAL_ONLY_VARIABLES,
@@ -31,10 +34,15 @@ class _LocalValue(NamedTuple):
     setting: Sequence[str]
 
 
-def find_local_value_differences(
-    project: ComposeProject, keeps_setting: Callable[[Sequence[str]], bool]
-) -> list[CheckoutDifference]:
-    """`keeps_setting` returns whether the deploy leaves the setting at a path as it is. Raises ComposeError."""
+def check_local_values(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
+    project = checkout.project
+    last = LastDeploy(checkout, stack)
+    if not (project.compose.variables.stored.values or last.is_other_directory):
+        return []
+
+    def keeps_setting(path: Sequence[str]) -> bool:
+        return bool(stack.summary.get("Origin")) and last.changes.keeps(Setting.from_path(path))
+
     names_by_file = defaultdict(set)
     for local in (*_find_interpolated_values(project), *_find_env_file_values(project)):
         if _is_selected(project, local) and not _is_deployed(project, local) and not keeps_setting(local.setting):
@@ -44,18 +52,18 @@ def find_local_value_differences(
     lines = [
         f"  {project.files.relative_name(file) if file else 'shell'}: {', '.join(sorted(names))}"
         for file, names in sorted(names_by_file.items())
-        if not _is_committed(project, file)
+        if not _is_committed(checkout, file)
     ]
     if not lines:
         return []
     reason = "has stored variables" if project.compose.variables.stored.values else "was deployed from another checkout"
     heading = f"Stack {project.name} {reason}, but these local values would change it:"
     remedy = "Store the stack's values with `shoal env set` or `shoal env import`, and remove the others."
-    return [CheckoutDifference("\n".join([heading, *lines, remedy]))]
+    return [Finding("\n".join([heading, *lines, remedy]))]
 
 
-def _is_committed(project: ComposeProject, file: str) -> bool:
-    return os.path.isfile(file) and (project.is_followed or is_committed_file(file))
+def _is_committed(checkout: Checkout, file: str) -> bool:
+    return os.path.isfile(file) and (checkout.project.is_followed or checkout.files.at(file).is_committed)
 
 
 def _is_selected(project: ComposeProject, local: _LocalValue) -> bool:

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import shlex
 
-from cli.compose.find import ComposeProject
-from cli.stack.confirm.differences import CheckoutDifference
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checks.finding import Finding, Severity
+from cli.stack.deployed.stack import DeployedStack
 from common.composefile.env_files import find_env_files
 from common.composefile.project_variables import env_file_name
 from common.composefile.variable_uses import find_variable_uses
 
 
-def find_split_variables(project: ComposeProject) -> list[CheckoutDifference]:
+def check_split_variables(checkout: Checkout, _stack: DeployedStack) -> list[Finding]:
     """A database would otherwise get another password than its clients. Raises ComposeError."""
-    compose = project.compose
+    compose = checkout.project.compose
     layers = compose.variables.layers
     if not layers.env_files:
         return []
@@ -25,12 +26,12 @@ def find_split_variables(project: ComposeProject) -> list[CheckoutDifference]:
     files = (file for service in compose["services"] for file in find_env_files(service, compose))
     imported = {file.name: file.stored for file in files if file.is_imported}
 
-    differences = []
+    findings = []
     for file, stored in imported.items():
         names = [name for name in stored if suppliers.get(name) == file and layers.env_files[name] != stored[name]]
         if names:
-            differences.append(CheckoutDifference(_describe(project.name, file, names), stops_script=True))
-    return differences
+            findings.append(Finding(_describe(checkout.project.name, file, names), Severity.STOP))
+    return findings
 
 
 def _describe(stack: str, file: str, names: list[str]) -> str:

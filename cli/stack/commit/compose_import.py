@@ -12,7 +12,7 @@ from cli.api.errors import EXIT_INTERRUPTED, ApiError, CliError, ConnectError, S
 from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
 from cli.escape import echo, escape_control_chars
-from cli.show.prompt import ask_yes_or_no, is_interactive
+from cli.stack.checks.finding import Finding, Severity
 from common.composefile.project_paths import find_project_paths
 from common.fs.local_files import to_posix_path
 from common.project_paths import CONTENT_NAME
@@ -92,29 +92,27 @@ def _scan_checkout(location: str, names: Iterable[str]) -> Listing:
 
 
 def format_unaccepted_differences(plan: Plan) -> list[str]:
-    lines = [f"  ! {escape_control_chars(text)}" for text in _list_unaccepted(plan)]
+    lines = [f"  ! {escape_control_chars(text)}" for text in list_unaccepted_differences(plan)]
     return ["The import stops unless you accept these differences from the running project:", *lines] if lines else []
 
 
-def confirm_import(plan: Plan, *, yes: bool, can_prompt: bool) -> list[str]:
-    """Return the accepted differences. Raises SilentExit if the user declines, and CliError if a script has not accepted them."""
-    differences = _list_unaccepted(plan)
+def review_import(plan: Plan, *, yes: bool, can_prompt: bool) -> list[Finding]:
+    """Return the import's part of the question. Raises CliError if there are differences and no way to accept them."""
+    differences = list_unaccepted_differences(plan)
     if yes:
-        return differences
-    if can_prompt and is_interactive():
-        question = "Accept the differences, and import the project?" if differences else "Import the project?"
-        if not ask_yes_or_no(f"{_CONSEQUENCES} {question}"):
-            echo("Nothing was changed.", err=True)
-            raise SilentExit(1)
-    elif differences:
+        return []
+    if can_prompt:
+        action = "accepts the differences, and imports the project" if differences else "imports the project"
+        return [Finding(f"This {action}. {_CONSEQUENCES}", Severity.QUESTION)]
+    if differences:
         raise CliError(
             f"stack {plan['Name']} would differ from the running project, as `shoal plan --import` shows. Nothing was "
             "changed: use the same compose files as on the server, or accept the differences with --yes"
         )
-    return differences
+    return []
 
 
-def _list_unaccepted(plan: Plan) -> list[str]:
+def list_unaccepted_differences(plan: Plan) -> list[str]:
     return [*plan.get("Import", {}).get("Unaccepted", ())]
 
 

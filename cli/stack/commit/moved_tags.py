@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from cli.api.errors import ApiError
 from cli.escape import escape_control_chars
-from cli.show.prompt import ask_yes_or_no, is_interactive
+from cli.show.prompt import ask_yes_or_no
 from cli.stack.commit.plan import read_deploy_error
 from cli.stack.commit.request import DeploymentBody
 from common.compose.images import ASK_FOR_DATA, KEEP_FOR_DATA, KEEP_OFFICIAL
@@ -19,9 +19,9 @@ _QUESTION = """A new image may convert the service's data, which a rollback does
 Use the new image? Otherwise, the deploy continues with the current one."""
 
 
-def deploy_confirming_moved_tags(deploy: Callable[[DeploymentBody], Plan], body: DeploymentBody, *, yes: bool) -> Plan:
+def deploy_confirming_moved_tags(deploy: Callable[[DeploymentBody], Plan], body: DeploymentBody) -> Plan:
     """Call `deploy`, and again with the user's answer if the managers have a question."""
-    if yes or not is_interactive() or body["MovedTags"] != KEEP_OFFICIAL:
+    if body["MovedTags"] != KEEP_OFFICIAL:
         return deploy(body)
     try:
         return deploy({**body, "MovedTags": ASK_FOR_DATA})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import ApiError, CliError
@@ -12,25 +12,23 @@ from cli.api.urls import stack_api_path, with_query
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, raise_compose_errors, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.credentials import stack_auth_headers
+from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.origin import describe_origin
-from cli.stack.checkout.repository import find_project_id
 from cli.stack.checkout.shared_images import find_image_building_services, with_built_image_mounts
-from cli.stack.checkout.source import read_checkout_source
+from cli.stack.checkout.sources import mark_untracked_secrets, with_sources
 from cli.stack.checkout.user import deploying_user
-from cli.stack.checks.client_mounts import find_bind_mount_notes
-from cli.stack.checks.guard.sources import with_sources
-from cli.stack.checks.local_secrets import describe_replaced_secrets, list_secret_files, mark_untracked_secrets
 from cli.stack.commit.plan import read_deploy_error
 from cli.stack.commit.project_files import ProjectFileSender
-from cli.stack.confirm.differences import CheckoutDifference, confirm_differences
 from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.stack import DeployedStack
 from common.compose.errors import ComposeError
 from common.compose.images import FOLLOW_ALL, KEEP_OFFICIAL
 from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.composefile.templates import build_variable_templates
+from common.projectfiles.mounts import ProjectPathPlan
 
 if TYPE_CHECKING:
     from common.responses.plans import ComposeErrorJson, Plan
@@ -39,13 +37,11 @@ STACKS_PATH = "/shoal/v1/cluster/stacks"
 DeploymentBody = dict[str, Any]  # JSON form of a Deployment
 
 
-def build_deployment(
-    node: DeployTargetNode, project: ComposeProject, built: Mapping[str, tuple[str, str]]
-) -> DeploymentBody:
+def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[str, tuple[str, str]]) -> DeploymentBody:
     """Build the request body. `built` holds (image, digest) for the services whose images were built here. Raises CliError."""
+    project = checkout.project
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
-        sends_paths = node.receives_project_paths(project.name, project.compose)
-        local_node = None if sends_paths else node.find_local_node(project.compose)
+        local_node = stack.local_node
         sections = normalize_project(project.compose, local_node)
         files = read_secrets_and_configs(project.compose, project.only)
     selected = project.only or sections["services"]
@@ -63,21 +59,23 @@ def build_deployment(
 
     images = {name: {"Digest": digest} for name, (_, digest) in built.items()}
     legacy = prepare_services(legacy_normalized_services(project.compose, sections, local_node))
-    prepared = {**sections, "services": prepare_services(sections["services"])}
-    templates = mark_untracked_secrets(project, build_variable_templates(project.compose))
+    with_paths = stack.path_plan.project if stack.path_plan else sections
+    prepared = {**with_paths, "services": prepare_services(with_paths["services"])}
+    templates = mark_untracked_secrets(checkout, build_variable_templates(project.compose))
     origin = {
         "Directory": project.files.directory,
-        "ProjectID": find_project_id(project),
+        "ProjectID": checkout.project_id,
         "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
         "Dependencies": [name for name in selected if name not in project.options.services],
         "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,
         "Origin": describe_origin(project),
-        "Templates": with_sources(project, sections, templates),
+        "Templates": with_sources(checkout, sections, templates),
     }
     if project.remove_orphans:
         origin["RemoveOrphans"] = True
-    only, inactive = [*project.only], [*project.inactive]
+    only = [*(stack.sent_project or project).only]
+    inactive = [*project.inactive]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 
 
@@ -111,53 +109,31 @@ def send_deployment(
     node: DeployTargetNode,
     project: ComposeProject,
     body: DeploymentBody,
+    paths: ProjectPathPlan | None,
     *,
     dry_run: bool = False,
     exit_code: int = EXIT_INVALID_COMPOSE,
     one_off: Mapping[str, bool | str] | None = None,
 ) -> Plan:
-    """Send a deployment and return the plan. Raises CliError that lists every error with its line.
+    """Send the files of `paths` and the deployment, and return the plan. Raises CliError that lists every error with its line.
 
     With `one_off`, the options of a one-off command, the selected service runs once as a temporary job instead.
     """
-    if not dry_run and one_off is None and "Source" not in body:
-        body = {**body, "Source": read_checkout_source(project.compose.directory)}
+    post = partial(_post_deployment, node, project, body, exit_code=exit_code, one_off=one_off)
+    if paths is None:
+        return post(dry_run=dry_run)
 
-    post = partial(_post_deployment, node, project, exit_code=exit_code, one_off=one_off)
-    with reporting_compose_errors(exit_code, project.compose):
-        sends_paths = node.receives_project_paths(project.name, project.compose)
-        notes = [] if sends_paths else find_bind_mount_notes(node, project)
-
-    files = None
-    warnings: list[CheckoutDifference] = []
-    if sends_paths:
-        files = ProjectFileSender(node, project, body["Project"])
-        body = {**body, "Project": files.project}
-        warnings += files.warnings
-
-    preview = cache(partial(post, body, dry_run=True))
-    if one_off is None and _may_replace_secrets(node, project):
-        warnings += map(CheckoutDifference, describe_replaced_secrets(project, preview()))
-
-    if dry_run:
-        notes += files.reported_notes if files else []
-        notes += [warning.text for warning in warnings]
-        plan = preview()
-    else:
-        confirm_differences(warnings, prompt=not project.is_confirmed)
-        if files and files.has_uploads:
-            preview()  # an upload can take long, so report errors in the file first
-            files.upload()
-        plan = post(body, dry_run=False)
-    return _with_notes(files.add_to_plan(plan) if files else plan, notes)
+    files = ProjectFileSender(node.client, project.name, paths)
+    if files.has_uploads and not dry_run:
+        post(dry_run=True)  # an upload can take long, so report errors in the file first
+        files.upload()
+    return files.add_to_plan(post(dry_run=dry_run))
 
 
-def _may_replace_secrets(node: DeployTargetNode, project: ComposeProject) -> bool:
-    """Return whether the project reads secrets or configs from files, and another checkout deployed it last."""
-    if project.is_followed or not list_secret_files(project):
-        return False
-    origin = node.fetch_stack_summary(project.name).get("Origin")
-    return bool(origin and origin.get("Directory") != project.files.directory)
+def validate_project(node: DeployTargetNode, project: ComposeProject, images: Mapping[str, tuple[str, str]]) -> None:
+    """Raise CliError if the managers would reject the project."""
+    stack = DeployedStack(node, project)
+    send_deployment(node, project, build_deployment(Checkout(project), stack, images), stack.path_plan, dry_run=True)
 
 
 def _post_deployment(
@@ -187,10 +163,10 @@ def _post_deployment(
             raise
         raise_compose_errors([_parse_compose_error(entry) for entry in errors], project.compose, exit_code)
         raise
-    return _with_notes(plan, notes)
+    return with_notes(plan, notes)
 
 
-def _with_notes(plan: Plan, notes: list[str]) -> Plan:
+def with_notes(plan: Plan, notes: list[str]) -> Plan:
     return {**plan, "Notes": [*(plan.get("Notes") or ()), *notes]} if notes else plan
 
 

@@ -5,27 +5,55 @@ from __future__ import annotations
 from cli.compose.find import ComposeProject
 from cli.names.actions import request_start
 from cli.names.services import Service
-from cli.stack.build.existing_images import ChosenImages
+from cli.stack.build.existing_images import ChosenImages, MissingImagePlan
+from cli.stack.build.plan import ImagePlan
 from cli.stack.checkout.shared_images import find_required_builders, normalize_image_name
-from cli.stack.checks.database_ports import confirm_new_database_ports
-from cli.stack.checks.deploy_checks import confirm_project_origin
+from cli.stack.checks.finding import Finding
 from cli.stack.commit.plan import print_plan_notes
-from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.confirm.confirmation import Confirmation
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.pipeline import Deploy
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 
 
-def start_dependencies(node: DeployTargetNode, project: ComposeProject, chosen: ChosenImages) -> None:
-    """Deploy the selected services. On a remote cluster, a deployed one is only started, unless this checkout has built its image."""
-    kept = _find_kept_services(node, project, chosen) if node.is_remote_for(project.compose) else {}
-    if changed := [name for name in project.only if name not in kept]:
-        project = project._replace(only=changed)
-        confirm_project_origin(node, project)
-        confirm_new_database_ports(node.client, project, yes=False)
-        print_plan_notes(send_deployment(node, project, build_deployment(node, project, chosen.images)))
-    if kept:
-        request_start(node.client, [*kept.values()])
+class Dependencies:
+    """Deploys the selected services. On a remote cluster, a deployed one is only started, unless this checkout has built its image."""
+
+    def __init__(
+        self, node: DeployTargetNode, project: ComposeProject, images: MissingImagePlan, confirmation: Confirmation
+    ) -> None:
+        self._node = node
+        self._project = project
+        self._images = images
+        self._confirmation = confirmation
+        self._kept: dict[str, Service] = {}
+        self._deploy: Deploy | None = None
+
+    def check(self) -> list[Finding]:
+        """Return the findings for the services that change whatever the pending builds produce."""
+        self._select(ChosenImages({}, {}) if self._images.has_pending_builds else self._images.chosen)
+        return self._deploy.check() if self._deploy else []
+
+    def start(self) -> None:
+        """Call it after the findings of `check` are confirmed. It runs the pending builds."""
+        if self._images.has_pending_builds or self._confirmation.has_asked:
+            self._select(self._images.chosen)
+            if self._deploy:
+                self._deploy.confirm()
+        if self._deploy:
+            print_plan_notes(self._deploy.build_and_commit())
+        if self._kept:
+            request_start(self._node.client, [*self._kept.values()])
+
+    def _select(self, chosen: ChosenImages) -> None:
+        project = self._project
+        if self._node.is_remote_for(project.compose):
+            self._kept = _find_kept_services(self._node, project, chosen)
+        self._deploy = None
+        if changed := [name for name in project.only if name not in self._kept]:
+            images = ImagePlan(chosen.images or self._images.predict())
+            self._deploy = Deploy(self._node, project._replace(only=changed), images, confirmation=self._confirmation)
 
 
 def _find_kept_services(node: DeployTargetNode, project: ComposeProject, chosen: ChosenImages) -> dict[str, Service]:

@@ -291,7 +291,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "clone silently drops variables": (
         "checkouts-agree",
         "other checkouts",
-        ("cli.stack.checks.deploy_checks.confirm_differences", lambda *_, **__: None),
+        ("cli.stack.pipeline.Deploy.confirm", lambda *_, **__: None),
     ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",

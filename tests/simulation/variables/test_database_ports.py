@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from cli.api.client import DaemonClient
-from cli.stack.checks import database_ports
+from cli.stack.confirm import confirmation
 from manager.findings.exposure import find_published_databases
 from tests.simulation.variables.checkout import Checkout
 
@@ -26,7 +26,7 @@ def answer_on_terminal(monkeypatch: pytest.MonkeyPatch, answer: str) -> None:
         sys.stdout.write(question)
         return answer
 
-    monkeypatch.setattr(database_ports, "is_interactive", lambda: True)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", ask)
 
 

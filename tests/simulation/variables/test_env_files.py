@@ -136,7 +136,7 @@ def test_local_value_is_named_in_a_script_and_confirmed_on_a_terminal(
     assert "  .env: MODE\n" in laptop.shoal("up --wait")
     assert LOCAL_VALUES not in laptop.shoal("up --wait")
 
-    monkeypatch.setattr("cli.stack.confirm.differences.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", decline)
     laptop.write({".env": "MODE=hunter3"})
     with patch.dict(os.environ, KEY="hunter4"):
@@ -189,7 +189,7 @@ def test_import_names_the_project_variables_that_it_leaves_unchanged(laptop: Che
 def test_secret_file_of_another_clone_needs_confirmation_only_if_it_differs(
     laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cli.stack.confirm.differences.is_interactive", lambda: True)
+    monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", decline)
     compose = "name: shop\nservices: {web: {image: app, secrets: [key]}}\nsecrets: {key: {file: key}}"
     repository = GitRepository(laptop.directory / "shop")

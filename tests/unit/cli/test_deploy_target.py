@@ -12,7 +12,7 @@ import pytest
 from cli.api.errors import CliError
 from cli.endpoint import ConnectionOptions, resolve_daemon_endpoint
 from cli.main import run_command_line
-from cli.stack.confirm import differences, target
+from cli.stack.confirm import confirmation, target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from common.projectfiles.deployed import DeployedPaths
 from common.protocol.project_files_api import FIND_DIRECTORIES_PATH
@@ -80,7 +80,7 @@ def test_other_files_prompt_a_terminal_and_warn_a_script(
 
     assert changes_stack(command)
     monkeypatch.setattr(target, "is_interactive", lambda: True)
-    monkeypatch.setattr(differences, "is_interactive", lambda: True)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", lambda _: "n")
     assert not changes_stack(command)
     assert changes_stack(f"{command} --yes")

@@ -65,7 +65,7 @@ class FakeCluster:
         project = ComposeProject(
             "shop", MergedComposeFiles({"services": {"web": service}, "secrets": {}, "configs": {}}, ""), []
         )
-        prepared = image_sources.prepare_project_images(self.node, project, StatusLines(()), BuildFlags(**flags))
+        prepared = image_sources.ChangedImagePlan(self.node, project, StatusLines(()), BuildFlags(**flags)).build()
         image = prepared.built["web"][0] if prepared.built else PUBLISHED
         revision = {"Project": {"services": {"web": {"image": image}}}, "Images": {"web": {"Digest": DIGEST}}}
         self.revisions.append(revision | {"BuildInputs": prepared.build_inputs})
@@ -215,7 +215,7 @@ def test_slow_lookups_run_concurrently_and_are_reported(
     monkeypatch.setattr(image_sources, "_QUIET_PERIOD", 0)
     services = {name: {"image": image, "build": str(cluster.dockerfile.parent)} for name, image in names.items()}
     project = ComposeProject("shop", MergedComposeFiles({"services": services, "secrets": {}, "configs": {}}, ""), [])
-    prepared = image_sources.prepare_project_images(cluster.node, project, Lines(names), BuildFlags())
+    prepared = image_sources.ChangedImagePlan(cluster.node, project, Lines(names), BuildFlags()).build()
 
     assert [*prepared.built] == ["web"]
     [waiting] = capsys.readouterr().err.splitlines()

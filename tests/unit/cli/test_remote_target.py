@@ -13,7 +13,7 @@ from cli.api.node_info import is_development_node
 from cli.commands.compose import containers
 from cli.commands.stack import down
 from cli.main import run_command_line
-from cli.stack.confirm import target
+from cli.stack.confirm import confirmation, target
 from common.fs.file_stamp import FILE_STAMP_PATH, read_file_stamp
 from tests.harness.daemon import REPO
 from tests.unit.cli.fake import fake_daemon, json_response
@@ -138,6 +138,7 @@ def test_terminal_is_asked_before_a_remote_change(run: Run, monkeypatch: pytest.
 
     questions = []
     monkeypatch.setattr(target, "is_interactive", lambda: True)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: True)
     monkeypatch.setattr(down, "is_interactive", lambda: True)
     monkeypatch.setattr("builtins.input", lambda question: questions.append(question) or "n")
     assert not run(command).has_changed

@@ -10,7 +10,9 @@ from cli.compose.find import ComposeProject
 from cli.develop import session
 from cli.show.status_area import StatusLines
 from cli.stack.build import images
+from cli.stack.checkout.checkout import Checkout
 from cli.stack.commit.request import build_deployment
+from cli.stack.deployed.stack import DeployedStack
 from common.composefile.load import MergedComposeFiles
 
 NODE: Any = SimpleNamespace(
@@ -27,7 +29,7 @@ BUILT_IMAGE = ("r:5000/app:latest", DIGEST)
 
 @pytest.fixture(autouse=True)
 def fake_builder(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(images, "send_deployment", lambda *_, **__: None)
+    monkeypatch.setattr(images, "validate_project", lambda *_, **__: None)
     monkeypatch.setattr(images._ProjectBuilder, "_build", lambda *_: "id")
     monkeypatch.setattr(images, "_push_image", lambda _, image, *__: (image, DIGEST))
     monkeypatch.setattr(images, "resolve_image_digest", lambda *_: {"Digest": DIGEST})
@@ -44,8 +46,12 @@ def deployed_image(body: dict[str, Any], service: str) -> tuple[str, str | None]
     return body["Project"]["services"][service]["image"], body["Images"].get(service, {}).get("Digest")
 
 
+def encode(project: ComposeProject, built: dict[str, tuple[str, str]]) -> dict[str, Any]:
+    return build_deployment(Checkout(project), DeployedStack(NODE, project), built)
+
+
 def build_and_deploy(project: ComposeProject) -> dict[str, Any]:
-    return build_deployment(NODE, project, images.build_project_images(NODE, project, StatusLines(())))
+    return encode(project, images.build_project_images(NODE, project, StatusLines(())))
 
 
 @pytest.mark.parametrize(
@@ -72,7 +78,7 @@ def test_other_images_are_not_replaced(worker_image: str) -> None:
 
 def test_deploying_only_the_consumer_uses_the_built_image() -> None:
     project = make_project({"image": "app"}, "app", only=("worker",))
-    for body in (build_and_deploy(project), build_deployment(NODE, project, images.find_built_images(NODE, project))):
+    for body in (build_and_deploy(project), encode(project, images.find_built_images(NODE, project))):
         assert (deployed_image(body, "worker"), body["Only"]) == (BUILT_IMAGE, ["worker"])
 
 
@@ -91,7 +97,7 @@ def test_watch_rebuild_updates_selected_consumers(
     bodies: list[dict[str, Any]] = []
     monkeypatch.setattr(session, "DeployTargetNode", lambda _: NODE)
     monkeypatch.setattr(session, "DeploymentMonitor", lambda *_: None)
-    monkeypatch.setattr(session, "send_deployment", lambda _, __, body: bodies.append(body))
+    monkeypatch.setattr("cli.stack.pipeline.commit_deployment", lambda _, __, body, options: bodies.append(body))
     web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
     with session.FileWatchSession(NODE.client, make_project(web, "app", only), quiet=True) as develop:
         develop._rebuild(["web"])

@@ -16,7 +16,7 @@ from cli.service.health import ServiceHealth
 from cli.show.status_area import StatusLines
 from cli.stack.build import images
 from cli.stack.commit.plan import format_deploy_plan
-from cli.stack.commit.request import build_deployment, send_deployment
+from cli.stack.commit.request import validate_project
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.watch import monitor
 from cli.stack.watch.addresses import print_service_addresses, service_addresses
@@ -322,8 +322,7 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     services["e"] = {"build": {**shared, "args": {"A": "2"}}}
     calls: list[tuple[str, ...]] = []
     client: Any = SimpleNamespace(clock=time, post=lambda path, **to: calls.append(("tag", path, to["repo"])))
-    monkeypatch.setattr(images, "send_deployment", lambda *_, **__: None)
-    monkeypatch.setattr(images, "build_deployment", lambda *_: None)
+    monkeypatch.setattr(images, "validate_project", lambda *_: None)
     monkeypatch.setattr(
         images._ProjectBuilder,
         "_build",
@@ -364,7 +363,7 @@ def test_deploy_to_a_daemon_without_the_stack_api_is_refused(tmp_path: Path) -> 
         assert (node.registry, node.is_only_node) == ("localhost:5000", False)
         project = ComposeProject("shop", compose, ["web"])
         with pytest.raises(CliError, match="this command is not supported: the daemon is not a Shoal daemon"):
-            send_deployment(node, project, build_deployment(node, project, {}))
+            validate_project(node, project, {})
     assert [line.partition("?")[0] for line in daemon.lines] == [
         *(f"GET {path}" for path in responses),
         "POST /shoal/v1/cluster/stacks/shop",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from cli.stack.checks.guard.settings import Setting
+from cli.stack.checkout.settings import Setting
 
 
 class Cause(NamedTuple):

@@ -5,24 +5,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from cli.api.client import DaemonClient
 from cli.compose.find import ComposeProject
 from cli.escape import escape_control_chars
-from cli.stack.checkout.repository import find_project_id
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.settings import Setting
+from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.edits import find_lost_edits
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from cli.stack.checks.guard.other_files import find_added_file_changes, find_unread_file_changes
-from cli.stack.checks.guard.settings import Setting
-from cli.stack.checks.guard.sources import CheckoutSources
 from cli.stack.checks.guard.unrecorded_edits import find_unrecorded_edits
 from cli.stack.checks.guard.variables import (
     find_lost_environment,
     find_lost_interpolations,
     find_replaced_stored_values,
 )
-from cli.stack.checks.local_values import find_local_value_differences
-from cli.stack.confirm.differences import CheckoutDifference
+from cli.stack.deployed.stack import DeployedStack
 from common.composefile.normalize import normalize_project
 
 if TYPE_CHECKING:
@@ -40,32 +38,22 @@ _CHECKS = (
 )
 
 
-def find_setting_differences(
-    client: DaemonClient, project: ComposeProject, summary: StackSummaryJson
-) -> list[CheckoutDifference]:
-    """Describe the unintended changes and the local values. `summary` is the stack's. Raises ComposeError."""
-    checkout = CheckoutSources(project)
-    last = LastDeploy(client, checkout, summary)
+def check_settings(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
+    last = LastDeploy(checkout, stack)
     changes: dict[tuple[Setting, str], UnintendedChange] = {}
     for check in _CHECKS:
         for change in check(checkout, last):
-            if _takes_effect(project, summary, change):
+            if _takes_effect(checkout, stack.summary, change):
                 changes.setdefault((change.setting, change.variable), change)
 
     by_cause: dict[Cause, list[UnintendedChange]] = {}
     for change in changes.values():
         by_cause.setdefault(change.cause, []).append(change)
-    differences = [_describe_changes(cause, caused) for cause, caused in by_cause.items()]
-
-    def keeps_setting(path: Sequence[str]) -> bool:
-        return bool(summary.get("Origin")) and last.changes.keeps(Setting.from_path(path))
-
-    if project.compose.variables.stored.values or last.is_other_directory:
-        differences += find_local_value_differences(project, keeps_setting)
-    return differences
+    return [_describe_changes(cause, caused) for cause, caused in by_cause.items()]
 
 
-def _takes_effect(project: ComposeProject, summary: StackSummaryJson, change: UnintendedChange) -> bool:
+def _takes_effect(checkout: Checkout, summary: StackSummaryJson, change: UnintendedChange) -> bool:
+    project = checkout.project
     service = change.setting.service
     if not service:
         section, _, name = change.setting.owner.partition(".")
@@ -78,7 +66,7 @@ def _takes_effect(project: ComposeProject, summary: StackSummaryJson, change: Un
         return False
     if project.only and service not in project.only and not change.cause.affects_stack:
         return False
-    return service in project.compose["services"] or not _is_kept_orphan(project, summary, service)
+    return service in project.compose["services"] or not _is_kept_orphan(checkout, summary, service)
 
 
 def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> bool:
@@ -89,15 +77,16 @@ def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> b
     return name in find_used_resources(selected, section)
 
 
-def _is_kept_orphan(project: ComposeProject, summary: StackSummaryJson, service: str) -> bool:
+def _is_kept_orphan(checkout: Checkout, summary: StackSummaryJson, service: str) -> bool:
     """The managers keep the services of another project whose directory has the same name."""
+    project = checkout.project
     directory = (summary.get("Directories") or {}).get(service, project.files.directory)
     if not project.keep_orphans or directory == project.files.directory:
         return False
-    return bool(summary.get("ProjectIDs", {}).get(directory) != find_project_id(project))
+    return bool(summary.get("ProjectIDs", {}).get(directory) != checkout.project_id)
 
 
-def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> CheckoutDifference:
+def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Finding:
     variables = sorted({change.variable for change in changes if change.variable})
     settings = {change.setting for change in changes}
     outermost = (setting for setting in settings if not setting.key or Setting(setting.owner) not in settings)
@@ -106,4 +95,5 @@ def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Chec
         *sorted(f"  {setting}" for setting in outermost),
         cause.remedy,
     ]
-    return CheckoutDifference("\n".join(map(escape_control_chars, lines)), cause.stops_script)
+    severity = Severity.STOP if cause.stops_script else Severity.WARNING
+    return Finding("\n".join(map(escape_control_chars, lines)), severity)

@@ -8,16 +8,17 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.settings import Setting
+from cli.stack.checkout.sources import COMPOSE, INCLUDED, Source
+from cli.stack.checkout.value_files import CONTENT, ENV_FILE, INTERPOLATION, ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from cli.stack.checks.guard.other_files import has_explicit_files
-from cli.stack.checks.guard.settings import Setting
-from cli.stack.checks.guard.sources import COMPOSE, INCLUDED, CheckoutSources, Source
-from cli.stack.checks.guard.value_files import CONTENT, ENV_FILE, INTERPOLATION, ValueRead
 from common.compose.variables import PROJECT_TEMPLATE
 
 
-def find_lost_edits(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_lost_edits(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     foreign = [
         (owner, source)
         for owner, sources in last.sources.items()
@@ -45,14 +46,14 @@ def find_lost_edits(checkout: CheckoutSources, last: LastDeploy) -> Iterator[Uni
                 yield UnintendedChange(_describe_edit(checkout, source), read.setting, variable)
 
 
-def _may_be_generated(checkout: CheckoutSources, source: Source) -> bool:
+def _may_be_generated(checkout: Checkout, source: Source) -> bool:
     """Return whether both checkouts have their own untracked version of the file, as when a script writes it for every deploy."""
     file = checkout.files.named(source.file)
     return not source.tracked and file.exists and not file.is_tracked
 
 
 class _ComposeEdits:
-    def __init__(self, checkout: CheckoutSources) -> None:
+    def __init__(self, checkout: Checkout) -> None:
         self._checkout = checkout
         self._settings = checkout.settings
         self._files = {file.name: file for file in (*checkout.compose_files, *checkout.included_files)}
@@ -89,7 +90,7 @@ class _ComposeEdits:
         return any(version.get(setting, "") == source.digests.get(setting.key) for version in versions)
 
 
-def _loses_edited_value(checkout: CheckoutSources, read: ValueRead, source: Source) -> bool:
+def _loses_edited_value(checkout: Checkout, read: ValueRead, source: Source) -> bool:
     if read.is_overridden or read.name not in source.edits or source.checkout == checkout.id:
         return False
     same_file = next((each for each in read.files if each.file.name == source.file), None)
@@ -111,7 +112,7 @@ def _loses_edited_value(checkout: CheckoutSources, read: ValueRead, source: Sour
     return all(version.get(read.name, "") != deployed for version in supplier.read_history(source.commit))
 
 
-def _describe_edit(checkout: CheckoutSources, source: Source) -> Cause:
+def _describe_edit(checkout: Checkout, source: Source) -> Cause:
     remedy = "Commit the edit there and pull it with its history, or repeat it here."
     if source.kind in (INTERPOLATION, ENV_FILE):
         command = f"shoal env import -p {checkout.project.name} {shlex.quote(source.file)}"

@@ -6,24 +6,22 @@ from collections.abc import Collection, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from cli.api.client import DaemonClient
-from cli.api.urls import stack_api_path
 from cli.compose.find import COMPOSE_FILE_NAMES
-from cli.stack.checks.guard.files import digest_text
-from cli.stack.checks.guard.settings import Setting, SettingChanges
-from cli.stack.checks.guard.sources import (
-    BY_USER,
+from cli.stack.checkout.checkout import BY_USER, Checkout
+from cli.stack.checkout.files import digest_text
+from cli.stack.checkout.settings import Setting, SettingChanges
+from cli.stack.checkout.sources import (
     COMPOSE,
-    CheckoutSources,
     Source,
     read_deployed_sources,
     read_former_edits,
 )
-from cli.stack.checks.guard.value_files import ENV_FILE, INTERPOLATION, ValueRead
+from cli.stack.checkout.value_files import ENV_FILE, INTERPOLATION, ValueRead
+from cli.stack.deployed.stack import DeployedStack
 from common.compose.variables import split_variable_key, variable_key
 
 if TYPE_CHECKING:
-    from common.responses.stacks import RevisionJson, StackDetailJson, StackSummaryJson
+    from common.responses.stacks import RevisionJson
 
 _COMPOSE_FILE_ENDINGS = (".yaml", ".yml", ".json", "standard input")
 
@@ -34,13 +32,14 @@ class LastDeploy:
     It fetches the deployed project only when `changes` is first used, which most deploys avoid.
     """
 
-    def __init__(self, client: DaemonClient, checkout: CheckoutSources, summary: StackSummaryJson) -> None:
-        self._client = client
+    def __init__(self, checkout: Checkout, stack: DeployedStack) -> None:
+        summary = stack.summary
+        self._stack = stack
         self._checkout = checkout
         self._project = checkout.project
         self.summary = summary
         self._former_edits = read_former_edits(checkout)
-        self.sources = self._former_edits | read_deployed_sources(checkout.project)
+        self.sources = self._former_edits | read_deployed_sources(stack.recorded_objects)
 
         origin = summary.get("Origin") or {}
         self.directory: str = origin.get("Directory", "")
@@ -59,20 +58,13 @@ class LastDeploy:
             self._were_named = not {*self.compose_files} <= {*COMPOSE_FILE_NAMES}
         self._env_files = [name for name in files if name not in self.compose_files]
 
-    @cached_property
-    def _stack(self) -> StackDetailJson | None:
-        if not self.summary:
-            return None
-        stack: StackDetailJson = self._client.get(stack_api_path(self._project.name))
-        return stack
-
     @property
     def _revisions(self) -> list[RevisionJson]:
-        return self._stack.get("Revisions", []) if self._stack else []
+        return self._stack.detail.get("Revisions", []) if self._stack.detail else []
 
     @property
     def _followed_commit(self) -> str | None:
-        return self._stack.get("Commit") if self._stack else None
+        return self._stack.detail.get("Commit") if self._stack.detail else None
 
     @cached_property
     def changes(self) -> SettingChanges:

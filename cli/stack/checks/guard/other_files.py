@@ -6,20 +6,21 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES
+from cli.stack.checkout.checkout import BY_COMMIT, BY_USER, Checkout
+from cli.stack.checkout.files import VersionedFile
+from cli.stack.checkout.settings import Setting
+from cli.stack.checkout.sources import Source, find_supplied
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
-from cli.stack.checks.guard.files import VersionedFile
 from cli.stack.checks.guard.last_deploy import LastDeploy
-from cli.stack.checks.guard.settings import Setting
-from cli.stack.checks.guard.sources import BY_COMMIT, BY_USER, CheckoutSources, Source
 from common.compose.variables import DOTENV, PROJECT_TEMPLATE
 
 
-def has_explicit_files(checkout: CheckoutSources) -> bool:
+def has_explicit_files(checkout: Checkout) -> bool:
     """Return whether -f, or COMPOSE_FILE in the shell or the cluster, chose the compose files."""
     return checkout.project.files_source not in ("", DOTENV, "--path")
 
 
-def find_unread_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_unread_file_changes(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     if has_explicit_files(checkout):
         return
     read = {file.name for file in (*checkout.compose_files, *checkout.included_files)}
@@ -32,7 +33,7 @@ def find_unread_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Ite
                         yield UnintendedChange(cause, setting)
 
 
-def find_added_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_added_file_changes(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     if has_explicit_files(checkout) or not last.compose_files:
         return
     for file in _find_added_files(checkout, last):
@@ -43,20 +44,20 @@ def find_added_file_changes(checkout: CheckoutSources, last: LastDeploy) -> Iter
             yield UnintendedChange(cause, setting)
 
 
-def _is_withdrawn(checkout: CheckoutSources, last: LastDeploy, source: Source) -> bool:
+def _is_withdrawn(checkout: Checkout, last: LastDeploy, source: Source) -> bool:
     """Return whether a file with a default name was removed where it was deployed: by the user, or by a commit."""
     if source.chosen_by or checkout.project.files_source == "--path":
         return False
     return source.checkout == checkout.id or (not last.is_other_directory and _is_dropped_by_commit(checkout, source))
 
 
-def _is_dropped_by_commit(checkout: CheckoutSources, source: Source) -> bool:
+def _is_dropped_by_commit(checkout: Checkout, source: Source) -> bool:
     choices = (source.chosen_by, checkout.chosen_by)
     is_deselected = BY_COMMIT in choices and BY_USER not in choices
     return source.tracked and (is_deselected or checkout.files.named(source.file).is_absent_from_commit)
 
 
-def _has_successor(checkout: CheckoutSources, last: LastDeploy, source: Source, setting: Setting) -> bool:
+def _has_successor(checkout: Checkout, last: LastDeploy, source: Source, setting: Setting) -> bool:
     """Return whether the file was renamed, and still has a value for the setting."""
     base = checkout.compose_files[0]
     is_base_renamed = {source.file, base.name} <= {*BASE_FILE_NAMES} and not checkout.files.named(source.file).exists
@@ -68,10 +69,10 @@ def _has_successor(checkout: CheckoutSources, last: LastDeploy, source: Source, 
     is_unattributed = "" in source.digests  # the record does not list the file's settings
     if new_files and (is_unattributed or base in new_files):
         return not last.changes.removes(setting)
-    return any(setting in checkout.find_supplied(file) for file in new_files)
+    return any(setting in find_supplied(checkout, file) for file in new_files)
 
 
-def _find_lost_settings(checkout: CheckoutSources, last: LastDeploy, owner: str, source: Source) -> Iterator[Setting]:
+def _find_lost_settings(checkout: Checkout, last: LastDeploy, owner: str, source: Source) -> Iterator[Setting]:
     for key, digest in source.digests.items():
         setting = Setting(owner, key)
         if not key:
@@ -80,7 +81,7 @@ def _find_lost_settings(checkout: CheckoutSources, last: LastDeploy, owner: str,
             yield setting
 
 
-def _find_added_files(checkout: CheckoutSources, last: LastDeploy) -> Iterator[VersionedFile]:
+def _find_added_files(checkout: Checkout, last: LastDeploy) -> Iterator[VersionedFile]:
     """Yield the override files that are new, or that now follow a file which used to override them."""
     position = 0
     for file in checkout.compose_files:
@@ -90,9 +91,7 @@ def _find_added_files(checkout: CheckoutSources, last: LastDeploy) -> Iterator[V
             yield file
 
 
-def _find_overridden_settings(
-    checkout: CheckoutSources, last: LastDeploy, file: VersionedFile, base: Source
-) -> list[Setting]:
+def _find_overridden_settings(checkout: Checkout, last: LastDeploy, file: VersionedFile, base: Source) -> list[Setting]:
     """`base` is the last deploy's first file. A file that COMPOSE_FILE lists is allowed to add settings."""
     is_own_edit = base.checkout == checkout.id and not base.chosen_by and (checkout.chosen_by or not file.is_tracked)
     is_renamed = file.is_tracked and any(
@@ -101,7 +100,7 @@ def _find_overridden_settings(
     if is_own_edit or (is_renamed and base.chosen_by == checkout.chosen_by):
         return []
 
-    changed = [setting for setting in checkout.find_supplied(file) if not last.changes.keeps(setting)]
+    changed = [setting for setting in find_supplied(checkout, file) if not last.changes.keeps(setting)]
     if file.name in OVERRIDE_FILE_NAMES:
         return changed
     if checkout.chosen_by == BY_COMMIT and base.chosen_by != BY_USER:
@@ -109,7 +108,7 @@ def _find_overridden_settings(
     return [setting for setting in changed if last.changes.find_deployed(setting)]
 
 
-def _describe_unread_file(checkout: CheckoutSources, last: LastDeploy, source: Source) -> Cause:
+def _describe_unread_file(checkout: Checkout, last: LastDeploy, source: Source) -> Cause:
     if _is_dropped_by_commit(checkout, source):
         confirmation = _advise_files(checkout, [file.name for file in checkout.compose_files])
         remedy = f"Restore the file's settings, or confirm the new files. {confirmation}"
@@ -120,7 +119,7 @@ def _describe_unread_file(checkout: CheckoutSources, last: LastDeploy, source: S
     return Cause(f"Without {source.file}, these settings would change:", remedy, affects_stack=True)
 
 
-def _advise_files(checkout: CheckoutSources, names: Sequence[str]) -> str:
+def _advise_files(checkout: Checkout, names: Sequence[str]) -> str:
     flags = " ".join(f"-f {shlex.quote(name)}" for name in names)
     variable = shlex.quote(f"COMPOSE_FILE={':'.join(names)}")
     return f"Pass `{flags}`, or store the list with `shoal env set -p {checkout.project.name} {variable}`."

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.files import digest_text
+from cli.stack.checkout.settings import Setting
+from cli.stack.checkout.value_files import CONTENT, ENV_FILE, ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
-from cli.stack.checks.guard.files import digest_text
 from cli.stack.checks.guard.last_deploy import LastDeploy
-from cli.stack.checks.guard.settings import Setting
-from cli.stack.checks.guard.sources import CheckoutSources
-from cli.stack.checks.guard.value_files import CONTENT, ENV_FILE, ValueRead
 from common.compose.variables import digest_value, variable_key
 from common.composefile.env_files import read_env_files
 
@@ -18,7 +18,7 @@ _LOST_VALUE = Cause("Another checkout deployed uncommitted changes, and had othe
 _POSSIBLE_EDIT = Cause("Another checkout deployed uncommitted changes, which may include:", _REMEDY, stops_script=False)
 
 
-def find_unrecorded_edits(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_unrecorded_edits(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     """Only a variable that no commit has changed stops a script, because any other change can be a part of the release."""
     source = last.summary.get("Source")
     if last.sources or not last.is_other_directory or not source or not source["Uncommitted"]:
@@ -40,7 +40,7 @@ def find_unrecorded_edits(checkout: CheckoutSources, last: LastDeploy) -> Iterat
                 yield UnintendedChange(_POSSIBLE_EDIT, setting)
 
 
-def _restores_committed_value(checkout: CheckoutSources, read: ValueRead, commit: str) -> bool:
+def _restores_committed_value(checkout: Checkout, read: ValueRead, commit: str) -> bool:
     """Return whether the variable has the value that is written in the deployed commit, but was deployed with another."""
     supplier = read.supplier
     if supplier is None or read.kind == CONTENT:

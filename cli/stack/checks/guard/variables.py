@@ -5,15 +5,15 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.value_files import INTERPOLATION, ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
-from cli.stack.checks.guard.sources import CheckoutSources
-from cli.stack.checks.guard.value_files import INTERPOLATION, ValueRead
 from common.compose.variables import DOTENV, digest_value, variable_key
 from common.composefile.env_files import find_env_files
 
 
-def find_lost_interpolations(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_lost_interpolations(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     """Yield the settings that refer to a variable of an env file that is not read. An explicit --env-file is intended."""
     if checkout.project.options.env_files:
         return
@@ -25,13 +25,13 @@ def find_lost_interpolations(checkout: CheckoutSources, last: LastDeploy) -> Ite
                 yield _describe_lost_variable(checkout, read, file)
 
 
-def _has_deployed_value(checkout: CheckoutSources, read: ValueRead) -> bool:
+def _has_deployed_value(checkout: Checkout, read: ValueRead) -> bool:
     compose = checkout.project.compose
     digest = digest_value(checkout.project.name, read.name, compose.env.get(read.name, ""))
     return [*compose.variables.stored.local_digests.get(read.name, ())] == [digest]
 
 
-def _loses_value(checkout: CheckoutSources, last: LastDeploy, read: ValueRead, file: str) -> bool:
+def _loses_value(checkout: Checkout, last: LastDeploy, read: ValueRead, file: str) -> bool:
     if not last.has_variable_names:
         is_deployed = bool(last.changes.find_deployed(read.setting))
         return not read.supplier and is_deployed and bool(last.changes.find_changed(read.setting))
@@ -41,7 +41,7 @@ def _loses_value(checkout: CheckoutSources, last: LastDeploy, read: ValueRead, f
     return not last.changes.keeps(read.setting)
 
 
-def find_lost_environment(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_lost_environment(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     """Yield the variables that a service got from an `env_file` that is now missing."""
     compose = checkout.project.compose
     for service in compose["services"]:
@@ -59,7 +59,7 @@ def find_lost_environment(checkout: CheckoutSources, last: LastDeploy) -> Iterat
                     yield _describe_lost_variable(checkout, read, file.name)
 
 
-def _describe_lost_variable(checkout: CheckoutSources, read: ValueRead, file: str) -> UnintendedChange:
+def _describe_lost_variable(checkout: Checkout, read: ValueRead, file: str) -> UnintendedChange:
     quoted = shlex.quote(file)
     restore = f"Pass `--env-file {quoted}`" if read.kind == INTERPOLATION and file != DOTENV else "Restore the file"
     cause = Cause(
@@ -70,7 +70,7 @@ def _describe_lost_variable(checkout: CheckoutSources, read: ValueRead, file: st
     return UnintendedChange(cause, read.setting, read.name)
 
 
-def find_replaced_stored_values(checkout: CheckoutSources, last: LastDeploy) -> Iterator[UnintendedChange]:
+def find_replaced_stored_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
     """Yield the settings in which a committed value, such as a sample password in an --env-file, would replace the stored one."""
     stack = checkout.project.name
     compose = checkout.project.compose

@@ -8,9 +8,9 @@ from functools import cached_property
 from typing import NamedTuple
 
 from cli.compose.find import ComposeProject
-from cli.stack.checks.guard.files import VersionedFile, VersionedFiles, digest_text
-from cli.stack.checks.guard.settings import Setting
-from cli.stack.checks.local_secrets import list_secret_files
+from cli.stack.checkout.files import VersionedFile, VersionedFiles, digest_text
+from cli.stack.checkout.secret_files import list_secret_files
+from cli.stack.checkout.settings import Setting
 from common.compose.values import as_key_value_map
 from common.composefile.dotenv import find_dotenv_references, parse_dotenv
 from common.composefile.env_files import find_env_files

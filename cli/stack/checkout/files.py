@@ -11,6 +11,7 @@ from functools import cached_property
 from pathlib import Path
 
 from cli.compose.find import ComposeProject
+from cli.stack.checkout.git_status import is_committed_file, is_untracked_file
 from common.fs.local_git import GitError, find_work_tree, query_git, read_head_commit, run_git
 
 _DIGEST_LENGTH = 12
@@ -62,6 +63,14 @@ class VersionedFile:
         """Whether the file is known to be modified or untracked."""
         return bool(self.commit) and self.read() != self.committed
 
+    @cached_property
+    def is_committed(self) -> bool:
+        return is_committed_file(self.path)
+
+    @cached_property
+    def is_untracked(self) -> bool:
+        return is_untracked_file(self.path)
+
     @property
     def is_absent_from_commit(self) -> bool:
         return (self._is_followed or bool(self.commit)) and not self.is_tracked
@@ -95,10 +104,12 @@ class VersionedFile:
 class VersionedFiles:
     """Caches a project's files, because each query of Git starts a process."""
 
-    def __init__(self, project: ComposeProject) -> None:
+    def __init__(self, project: ComposeProject, commit: str) -> None:
         self._project = project
         self._files: dict[str, VersionedFile] = {}
         self._commits: dict[Path, str] = {}
+        if commit and (root := find_work_tree(Path(project.compose.directory).resolve())):
+            self._commits[root] = commit
 
     def at(self, path: str) -> VersionedFile:
         if path not in self._files:

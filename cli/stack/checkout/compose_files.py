@@ -7,8 +7,8 @@ import os
 from contextlib import suppress
 from functools import cached_property
 
-from cli.stack.checks.guard.files import VersionedFile, digest_text
-from cli.stack.checks.guard.settings import Setting, flatten_project
+from cli.stack.checkout.files import VersionedFile, digest_text
+from cli.stack.checkout.settings import Setting, flatten_project
 from common.compose.variables import PROJECT_TEMPLATE
 from common.composefile.document import YamlDocument, parse_yaml_documents
 from common.composefile.load import MergedComposeFiles, load_compose

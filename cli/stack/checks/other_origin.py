@@ -1,0 +1,43 @@
+"""Describes how a command's files differ from those that the stack was last deployed from. `shoal down` uses it too."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from cli.compose.find import ProjectFiles
+from cli.escape import escape_control_chars
+from cli.stack.checks.finding import Finding, Severity
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackSummaryJson
+
+
+def find_other_files(
+    deployed: StackSummaryJson, stack: str, files: ProjectFiles, services: Iterable[str], verb: str
+) -> list[Finding]:
+    """`services` are those that the command "replaces" or "removes" (`verb`). Scripts get a note about them from the manager."""
+    texts = {
+        Severity.QUESTION: _describe_takeover(deployed, stack, files.directory, services, verb),
+        Severity.WARNING: _describe_origin_change(deployed, stack, files),
+    }
+    return [Finding(escape_control_chars(text), severity) for severity, text in texts.items() if text]
+
+
+def _describe_origin_change(deployed: StackSummaryJson, stack: str, files: ProjectFiles) -> str:
+    origin = deployed.get("Origin")
+    if not origin or (last := ProjectFiles(origin.get("Directory", ""), tuple(origin.get("Files", ())))) == files:
+        return ""
+    return f"Stack {stack} was last deployed from {last}, but this command uses {files}."
+
+
+def _describe_takeover(
+    deployed: StackSummaryJson, stack: str, directory: str, services: Iterable[str], verb: str
+) -> str:
+    origins: dict[str, str] = deployed.get("Directories") or {}
+    if not (affected := [key for key in services if origins.get(key, directory) != directory]):
+        return ""
+    return (
+        f"This {verb} {', '.join(affected)} of stack {stack}, deployed from {origins[affected[0]]}. "
+        "If that is another project, use -p to give this one its own name."
+    )

@@ -1,0 +1,143 @@
+"""Holds what a deploy knows about the stack that it changes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from cli.api.errors import ApiError
+from cli.api.urls import stack_api_path
+from cli.compose.find import ComposeProject
+from cli.names.services import Service, compose_service_name
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.path_plan import PathPlanner
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import display_service_name
+from common.composefile.normalize import LocalNode
+from common.projectfiles.mounts import ProjectPathPlan
+from common.specs.database_ports import DatabasePort, find_database_ports
+
+if TYPE_CHECKING:
+    from common.responses.plans import Step
+    from common.responses.stacks import StackDetailJson, StackSummaryJson
+
+
+class Forecast(NamedTuple):
+    """Predicts the later steps of a deploy: those of its plan, and the files that its builds would lack."""
+
+    list_steps: Callable[[], list[Step]] = list
+    describe_unfetched: Callable[[], list[str]] = list
+
+
+class DeployedStack:
+    """Provides a read-only snapshot of the stack that `project` deploys, and of the node that receives it.
+
+    Each fact is fetched once, when it is first used, because most deploys need only a few. Raises CliError and ComposeError.
+    """
+
+    def __init__(self, node: DeployTargetNode, project: ComposeProject, forecast: Forecast | None = None) -> None:
+        self.name = project.name
+        self._node = node
+        self._project = project
+        self._forecast = forecast or Forecast()
+
+    @property
+    def summary(self) -> StackSummaryJson:
+        """It is {} for a new stack."""
+        return self._node.fetch_stack_summary(self.name)
+
+    @property
+    def revision(self) -> int:
+        """The number of the current revision, or 0 if there is none."""
+        return self.summary.get("Revision") or 0
+
+    @cached_property
+    def detail(self) -> StackDetailJson | None:
+        if not self.summary:
+            return None
+        stack: StackDetailJson = self._node.client.get(stack_api_path(self.name))
+        return stack
+
+    @property
+    def recorded_objects(self) -> Mapping[str, Mapping[str, Any]]:
+        """The sources and stored variables that each object was deployed with. They arrive with the stored variables."""
+        return self._project.compose.variables.stored.deployed
+
+    @cached_property
+    def services(self) -> list[Service]:
+        label = f"{STACK_LABEL}={self.name}"
+        services: list[Service] = self._node.client.get("/services", filters={"label": [label]})
+        return services
+
+    @property
+    def published_database_ports(self) -> list[DatabasePort]:
+        ports = []
+        for service in self.services:
+            endpoint = service["Spec"].get("EndpointSpec") or {}
+            name = display_service_name(service["Spec"]["Name"], service["Spec"].get("Labels") or {})
+            ports += find_database_ports(name, endpoint.get("Ports") or ())
+        return ports
+
+    @property
+    def kept_services(self) -> dict[str, Service]:
+        """The selected services that --no-recreate leaves as they are, by key."""
+        if not self._project.keeps_deployed_services:
+            return {}
+        selected = self._project.only or self._project.compose["services"]
+        return {key: service for service in self.services if (key := compose_service_name(service)) in selected}
+
+    @property
+    def sent_project(self) -> ComposeProject | None:
+        """The project without the `kept_services` in its selection, or None if none remains."""
+        if not self._project.keeps_deployed_services:
+            return self._project
+        kept = self.kept_services
+        missing = [key for key in self._project.only or self._project.compose["services"] if key not in kept]
+        return self._project._replace(only=missing) if missing else None
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether the daemon is reached over the network."""
+        return self._node.client.is_remote
+
+    @property
+    def sees_project_files(self) -> bool:
+        return self._node.sees_project_files(self._project.compose)
+
+    @cached_property
+    def receives_paths(self) -> bool:
+        """Whether the project's paths are sent as files and volumes instead of being bind-mounted."""
+        return self._node.receives_project_paths(self.name, self._project.compose)
+
+    @property
+    def local_node(self) -> LocalNode | None:
+        """The node whose directories the project bind-mounts."""
+        return None if self.receives_paths else self._node.find_local_node(self._project.compose)
+
+    @cached_property
+    def path_plan(self) -> ProjectPathPlan | None:
+        """The comparison of the project's paths with the deployed ones, if they are sent."""
+        project = self.sent_project
+        if project is None or not self.receives_paths:
+            return None
+        return PathPlanner(self._node, project).plan()
+
+    def list_path_volumes(self, stack: str) -> Collection[str]:
+        """Return the project paths that have a volume in this stack or in another one."""
+        try:
+            return self._node.deployed_paths(stack).volumes
+        except ApiError as error:
+            if error.status != 403 or stack == self.name:  # on this cluster, the name may be another team's
+                raise
+            return ()
+
+    @cached_property
+    def planned_steps(self) -> list[Step]:
+        """The steps of a dry run."""
+        return self._forecast.list_steps() if self.sent_project else []
+
+    @cached_property
+    def unfetched_build_inputs(self) -> list[str]:
+        """The submodules and Git LFS files that the images which the stack lacks would be built without."""
+        return self._forecast.describe_unfetched()

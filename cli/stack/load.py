@@ -1,0 +1,43 @@
+"""Loads the project for a deploy, and warns about its env files."""
+
+from __future__ import annotations
+
+import io
+import sys
+from contextlib import redirect_stderr
+
+from cli.compose.find import ComposeProject, ProjectLoader
+from cli.escape import echo, escape_control_chars
+from cli.session import CliSession
+from cli.stack.checkout.server_env import ServerEnvFiles
+from cli.stack.checkout.variables import fetch_stored_variables, warn_about_env_files
+from cli.stack.confirm.announce import announce_target
+from common.fs.local_git import describe_unreadable_repository
+
+
+def load_and_announce_project(
+    session: CliSession, loader: ProjectLoader, server_env: ServerEnvFiles | None = None
+) -> ComposeProject:
+    """Load the project, and announce its target before any warnings about its files. Raises CliError."""
+    stored = fetch_stored_variables(session.client, loader.find_name())
+    loader = loader.with_stored(server_env.read(stored) if server_env else stored)
+    warnings = io.StringIO()
+    try:
+        with redirect_stderr(warnings):
+            project = loader.load()
+        announce_target(session, project.name, project.files)
+    finally:
+        sys.stderr.write(warnings.getvalue())
+    _warn_about_unreadable_repository(project)
+    warn_about_env_files(project)
+    return project
+
+
+def _warn_about_unreadable_repository(project: ComposeProject) -> None:
+    if project.compose.variables.layers.git:
+        return
+    if cause := describe_unreadable_repository(project.compose.directory):
+        effects = (
+            "SHOAL_COMMIT is not set, other clones count as other projects, and uncommitted edits are not protected"
+        )
+        echo(f"WARNING: Git cannot read this checkout, so {effects}: {escape_control_chars(cause)}", err=True)

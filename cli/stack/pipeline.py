@@ -1,0 +1,131 @@
+"""Runs the steps of a deploy: read the checkout, read the stack, check, confirm, build and commit.
+
+`up`, `plan`, `watch`, `compose run`, `compose create`, `stack deploy` and followed commits differ only in their checks, their image
+plan and their commit options. Watching the result is left to the command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from cli.api.errors import CliError
+from cli.compose.diagnostics import reporting_compose_errors
+from cli.compose.find import ComposeProject
+from cli.stack.build.plan import ImagePlan, ProjectImages
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.directory_record import record_directory
+from cli.stack.checks.finding import Finding
+from cli.stack.checks.registry import CHECKS, Check
+from cli.stack.commit.commit import CommitOptions, commit_deployment
+from cli.stack.commit.moved_tags import deploy_confirming_moved_tags
+from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment, with_notes
+from cli.stack.confirm.confirmation import Confirmation, list_notes, report_preview
+from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.stack import DeployedStack, Forecast
+
+if TYPE_CHECKING:
+    from common.responses.plans import Plan
+
+
+class Deploy:
+    """Takes one project through the steps. Its methods raise CliError, and SilentExit if the user declines."""
+
+    def __init__(
+        self,
+        node: DeployTargetNode,
+        project: ComposeProject,
+        images: ImagePlan,
+        options: CommitOptions | None = None,
+        *,
+        checks: Sequence[Check] = CHECKS,
+        confirmation: Confirmation | None = None,
+    ) -> None:
+        self._node = node
+        self._images = images
+        self._options = options or CommitOptions()
+        self._checks = checks
+        self._findings: list[Finding] = []
+        self.confirmation = confirmation or Confirmation(yes=project.is_confirmed)
+
+        self._checkout = Checkout(project)
+        self._stack = self._read_stack()
+
+    def run(self) -> Plan:
+        self.confirm()
+        return self.build_and_commit()
+
+    def check(self) -> list[Finding]:
+        self._findings = []
+        try:
+            with reporting_compose_errors(self._options.exit_code, self._checkout.project.compose):
+                for check in self._checks:
+                    self._findings += check(self._checkout, self._stack)
+        except CliError:
+            self.confirmation.report(self._findings)  # an incomplete checkout often explains the error
+            raise
+        return self._findings
+
+    def confirm(self, find_more: Callable[[], list[Finding]] = list) -> None:
+        """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have stopped it."""
+        findings = self.check()
+        self.confirmation.raise_if_stopped(findings)
+        self.confirmation.confirm([*findings, *find_more()])
+
+    def build_and_commit(self, fields: Mapping[str, Any] | None = None) -> Plan:
+        """Call it after `confirm`. `fields` are added to the Deployment."""
+        fields = {**self._options.fields, **(fields or {})}
+        if self._options.one_off is None and "Source" not in fields:
+            fields["Source"] = self._checkout.source  # the user may commit during the build
+
+        has_waited = self._images.has_pending_builds or self.confirmation.has_asked
+        images = self._images.build()
+        if has_waited and self._stack.path_plan:
+            self.compare_files_again()
+        return self._commit(images, fields)
+
+    def compare_files_again(self) -> None:
+        """Check the project's files as they are now, because both the user and the services can change them."""
+        self._stack = self._read_stack()
+        self.confirm()
+
+    def preview(self, *, resolves_images: bool = True) -> Plan:
+        """Check, and return the plan without building or changing anything."""
+        report_preview(self.check())
+        self._record_directory()
+        return self.predict_plan(resolves_images=resolves_images)
+
+    def predict_plan(self, *, resolves_images: bool = True) -> Plan:
+        """Return the plan with the notes of the last check."""
+        plan = self._request_dry_run(resolves_images=resolves_images)
+        notes = [finding.text for finding in self._findings if finding.in_plan]
+        return self._images.annotate(with_notes(plan, notes))
+
+    def _read_stack(self) -> DeployedStack:
+        forecast = Forecast(lambda: self._request_dry_run()["Steps"], self._images.describe_unfetched)
+        return DeployedStack(self._node, self._checkout.project, forecast)
+
+    def _request_dry_run(self, *, resolves_images: bool = True) -> Plan:
+        body = self._encode(ProjectImages(self._images.predict()))
+        if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
+            body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
+        project = self._checkout.project
+        exit_code = self._options.exit_code
+        return send_deployment(self._node, project, body, self._stack.path_plan, dry_run=True, exit_code=exit_code)
+
+    def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
+        self._record_directory()
+        body = {**self._encode(images), **fields}
+        commit = partial(commit_deployment, self._node, self._stack, options=self._options)
+        can_ask = self._options.asks_about_tags and self.confirmation.can_ask
+        plan = deploy_confirming_moved_tags(commit, body) if can_ask else commit(body)
+        return with_notes(plan, list_notes(self._findings))
+
+    def _encode(self, images: ProjectImages) -> DeploymentBody:
+        body = self._options.body or build_deployment(self._checkout, self._stack, images.built)
+        return {**body, "BuildInputs": images.build_inputs} if images.build_inputs else body
+
+    def _record_directory(self) -> None:
+        if self._stack.path_plan:
+            record_directory(self._checkout.project)
