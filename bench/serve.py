@@ -194,8 +194,8 @@ async def _serve(directory: Path, port: int) -> None:
     from common.identity import NodeIdentity
     from common.settings import DaemonSettings
     from worker.host.events import EventBus
-    from worker.images.p2p.downloads import ActiveBlobDownloads
     from worker.images.p2p.server import BlobServer
+    from worker.images.p2p.sharing import PeerBlobSharing
     from worker.images.store import LocalImageStore
     from worker.membership.membership import NodeMembership
     from worker.peers.server import PeerServer
@@ -207,7 +207,8 @@ async def _serve(directory: Path, port: int) -> None:
             os.link(blob, parts.layout.blobs / blob.name)
     identity = msgspec.json.decode((directory / "holder.json").read_bytes(), type=NodeIdentity)
     grant_key = grants.derive_grant_key(_CLUSTER_KEY, _SERVER_NODE)
-    routes = BlobServer(parts.blobs, ActiveBlobDownloads(parts.layout), lambda: grant_key).routes()
+    sharing = PeerBlobSharing(parts)
+    routes = BlobServer(parts.blobs, sharing.downloads, sharing.provenance, lambda: grant_key).routes()
     server = PeerServer(port, cast(NodeMembership, None))  # only `run` uses the membership
     async with server.listen("127.0.0.1", NodeTlsContexts(identity), identity.cluster_id, routes):
         await asyncio.get_running_loop().create_future()

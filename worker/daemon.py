@@ -422,7 +422,10 @@ class WorkerDaemon:
         return HostShutdown(self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health)
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
-        blobs = BlobServer(self._images.components.blobs, self._sharing.downloads, lambda: self._peer_server.grant_key)
+        sharing = self._sharing
+        blobs = BlobServer(
+            self._images.components.blobs, sharing.downloads, sharing.provenance, lambda: self._peer_server.grant_key
+        )
         return [
             *blobs.routes(),
             self._peer_server.tunnel_route(serve_tunnel),

@@ -20,7 +20,7 @@ from tests.harness.identities import FakeMembership, RootIssuer
 from tests.harness.image_store import image_store
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
-from worker.images.p2p.locator import raw_digest
+from worker.images.p2p.inventory import raw_digest
 from worker.images.p2p.partial_blob import BlobStream
 from worker.images.p2p.server import BlobServer
 from worker.images.p2p.sharing import PeerBlobSharing
@@ -123,7 +123,9 @@ class PeerCluster:
         sharing = PeerBlobSharing(store.components, PeerClient(cast(NodeMembership, member)), server)
         node = self.nodes[name] = PeerNode(store, sharing, server, member)
         routes = [
-            *BlobServer(store.components.blobs, sharing.downloads, lambda: server.grant_key).routes(),
+            *BlobServer(
+                store.components.blobs, sharing.downloads, sharing.provenance, lambda: server.grant_key
+            ).routes(),
             server.tunnel_route(_container_handler),
             PeerRoute("POST", "/shoal/v1/greeting", _greeting_handler),
         ]

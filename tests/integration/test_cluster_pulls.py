@@ -1,12 +1,14 @@
 """Tests that nodes share manifests, and which tasks get a private image from their peers while its registry is unavailable."""
 
 import asyncio
+import json
 from collections.abc import AsyncIterator
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
-from common.errors import NotFound, Unavailable
+from common.errors import Forbidden, NotFound, Unavailable
 from common.protocol.wire import Assignments, ServiceCredentials
 from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
@@ -18,6 +20,7 @@ from worker.agent.accepted_images import AcceptedImageReporter
 from worker.agent.image_access import authorize_task_images
 from worker.agent.images import ensure_task_images
 from worker.images.distribution import origin, retry
+from worker.images.distribution.confined import confine_registry_requests
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials, encode_auth_header
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import host_platform
@@ -63,6 +66,17 @@ class Site:
         reporter.set_desired(assignments, confirmed=True)
         await reporter.report_pending()
 
+    async def report_blobs(self) -> None:
+        """Send each node's inventory without the usual delay."""
+        for node in self.nodes:
+            locator = node.sharing.locator
+            assert locator._send is not None
+            await locator._send_report(locator._send)
+
+
+def count_downloads(registry: FakeRegistry, repository: str = "app") -> int:
+    return sum(method == "GET" and f"/{repository}/" in path for method, path, _ in registry.requests)
+
 
 @pytest.fixture
 async def site(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
@@ -74,18 +88,29 @@ async def site(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
         yield Site(registry, [await cluster.add_node(name) for name in "abc"])
 
 
+@pytest.mark.parametrize("confined", [False, True])
 @pytest.mark.parametrize("is_public", [False, True])
-async def test_inspection_and_concurrent_pulls_download_everything_once(site: Site, is_public: bool) -> None:
+async def test_inspection_and_concurrent_pulls_download_everything_once(
+    site: Site, is_public: bool, confined: bool
+) -> None:
     if is_public:
         site.registry.token = ""
         site.credentials = ANONYMOUS
     inspection = site.clients[0].list_volumes(parse_reference(site.tag), site.credentials)
-    results = await asyncio.gather(inspection, site.start_task(1, site.pinned), site.start_task(2, site.tag))
-    await site.start_task(0, site.pinned)
+    start_task = partial(site.start_task, confined=confined)
+    with confine_registry_requests(confined=confined):
+        results = await asyncio.gather(inspection, start_task(1, site.pinned), start_task(2, site.tag))
+    await start_task(0, site.pinned)
 
     assert results[0] == ["/data"]
-    downloads = [path for method, path, _ in site.registry.requests if method == "GET" and "/app/" in path]
-    assert len(downloads) == 4, "the index, the manifest, the config and the layer"
+    assert count_downloads(site.registry) == 4, "the index, the manifest, the config and the layer"
+
+
+async def test_confined_task_reuses_what_an_admin_has_inspected(site: Site) -> None:
+    await site.clients[0].list_volumes(parse_reference(site.tag), site.credentials)
+    await site.report_blobs()
+    await site.start_task(1, site.pinned, confined=True)
+    assert count_downloads(site.registry) == 4
 
 
 @pytest.mark.parametrize("outage", ["timeout", "429", "503"])
@@ -141,6 +166,7 @@ async def test_public_digest_needs_no_record_during_an_outage(site: Site, confin
     site.registry.token = ""
     site.credentials = ANONYMOUS
     await site.start_task(1, site.pinned)
+    await site.report_blobs()
 
     site.registry.outage_status = 503
     for node in (2, 0):
@@ -170,3 +196,82 @@ async def test_failed_anonymous_pull_leaves_a_private_image_available(site: Site
         while not (await site.nodes[1].sharing.locator.find_source(site.digest, authorized=True, seed=False)).node_id:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
     await site.start_task(1, site.pinned)
+
+
+def imitate_image(source: FakeRegistry, imitation: FakeRegistry, claim: str) -> None:
+    """Publish the tag 1, which claims a part of the source's image without having its bytes."""
+    kind, data = source.manifests["child"]
+    manifest = json.loads(data)
+    config = json.loads(source.blobs[manifest["config"]["digest"]])
+    if claim == "manifest":
+        entries = json.loads(source.manifests["1"][1])["manifests"]
+        imitation.manifest("1", f"{OCI}index.v1+json", {"manifests": entries})
+        return
+
+    if claim == "config":
+        imitation.blobs |= {digest: source.blobs[digest] for digest in source.layers("child")}
+    else:
+        manifest["config"] |= imitation.put(json.dumps(config | {"author": "other"}).encode())
+    if claim == "diff ID":
+        manifest["layers"][0] |= imitation.put(layer({"other": b"file"}))
+    imitation.manifest("1", kind, manifest)
+
+
+@pytest.mark.parametrize("claim", ["manifest", "config", "layer", "diff ID"])
+async def test_confined_pull_gets_nothing_that_its_registry_only_names(site: Site, claim: str) -> None:
+    await site.start_task(0, site.pinned)
+    await site.report_blobs()
+    other = FakeRegistry()
+    imitate_image(site.registry, other, claim)
+    async with other.serve():
+        for node in (1, 0):
+            with pytest.raises(NotFound, match=r"unknown|not found|diff ID mismatch"):
+                await site.start_task(node, f"{other.host}/app:1", "other", confined=True)
+
+    private = {*site.registry.blobs, *site.registry.manifests} - {*other.blobs, *other.manifests, "child"}
+    assert not any(digest in site.nodes[1].store.components.blobs for digest in private)
+    assert not any(map(site.nodes[0].store.components.blobs.is_public, private))
+
+
+async def test_confined_pull_does_not_resume_the_download_of_another_registry(site: Site) -> None:
+    (digest,) = site.registry.layers("child")
+    site.nodes[0].store.components.layout.partial_blob_path(digest).write_bytes(site.registry.blobs[digest])
+    other = FakeRegistry()
+    imitate_image(site.registry, other, "layer")
+    async with other.serve():
+        with pytest.raises(NotFound, match="unknown"):
+            await site.start_task(0, f"{other.host}/app:1", "other", confined=True)
+
+
+async def test_known_config_does_not_make_a_private_image_public(site: Site) -> None:
+    await site.start_task(0, site.pinned)
+    image = site.nodes[0].store.find(site.tag).id
+    other = FakeRegistry()
+    other.manifests = site.registry.manifests
+    other.put(site.registry.blobs[image])
+    async with other.serve():
+        with pytest.raises(NotFound, match="unknown"):
+            await site.start_task(0, f"{other.host}/app:1", "other", confined=True)
+
+    site.credentials = ANONYMOUS
+    with pytest.raises(Forbidden, match="is private"):
+        await site.start_task(0, site.pinned, "other", confined=True)
+
+
+async def test_content_of_another_repository_is_verified_once(site: Site) -> None:
+    for node in (0, 1):
+        await site.start_task(node, site.pinned)
+    for node in (0, 1, 2):
+        await site.start_task(node, f"{site.registry.host}/copy:1", "other", confined=True)
+        await site.report_blobs()
+    assert count_downloads(site.registry, "copy") == 4
+
+
+async def test_image_of_an_earlier_release_starts_confined_tasks_during_an_outage(site: Site) -> None:
+    await site.clients[0].pull_quietly(parse_reference(site.pinned), site.credentials)
+    site.nodes[0].sharing.provenance._downloads.clear()  # leaves what 0.5.0 has stored
+    await site.start_task(0, site.pinned, confined=True)
+    await site.report_blobs()
+
+    site.registry.outage_status = 503
+    await site.start_task(1, site.pinned, confined=True)

@@ -17,7 +17,7 @@ from tests.harness.identities import RootIssuer
 from tests.harness.peer_cluster import CLUSTER_KEY, DATA, DIGEST, PRIVATE, FakeUpstream, PeerCluster, PeerNode
 from tests.harness.wait import eventually
 from worker.images.p2p import client, locator
-from worker.images.p2p.locator import raw_digest
+from worker.images.p2p.inventory import raw_digest
 from worker.images.p2p.source import BlobRequest
 from worker.peers.client import GRANT_HEADER
 

@@ -5,7 +5,7 @@ import hashlib
 import os
 import time
 from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager, nullcontext
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -223,7 +223,7 @@ async def test_stack_users_cannot_get_cluster_registry_digest_by_another_name() 
         for in_cluster in (True, False):
             cluster = Mock(serves_domain=Mock(return_value=False), has_blob=AsyncMock(return_value=in_cluster))
             client = RegistryOperations(client._transport.settings, store, cluster_registry=cluster)
-            with confine_registry_requests(confined=True), pytest.raises(Unavailable) if in_cluster else nullcontext():
+            with confine_registry_requests(confined=True), pytest.raises(Unavailable):
                 await pull(registry, store, client, f"other@{digest}")
 
 

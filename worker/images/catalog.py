@@ -174,6 +174,10 @@ class ImageCatalog:
         except NotFound:
             return False
 
+    def digest_references(self) -> Iterator[tuple[ImageReference, StoredImage]]:
+        for image, references in self._references_by_image.items():
+            yield from ((reference, self._images[image]) for reference in references.values() if reference.digest)
+
     def referenced_digests(self) -> Iterator[str]:
         """Return the digests of all manifests and indexes that digest references point to."""
         return (name.partition("@")[2] for name in self._tags if "@" in name)

@@ -25,6 +25,7 @@ def find_image_origin(
         return ImageOrigin.LOCAL
     # Nodes pull from the cluster registry without credentials, which marks its images as public.
     is_in_cluster_registry = any(distribution.is_cluster_registry(source.domain) for source in sources)
-    if images.components.blobs.is_public(image.id) and not is_in_cluster_registry:
+    blobs = [image.id, *(layer.digest for layer in image.manifest.layers)]
+    if all(map(images.components.blobs.is_public, blobs)) and not is_in_cluster_registry:
         return ImageOrigin.PUBLIC
     return ImageOrigin.PRIVATE

@@ -50,19 +50,18 @@ class LayerPuller:
         """Return the layer, pinned with its blob in `pins`. Raises ShoalError."""
         name = short_digest(descriptor.digest)
         pins.add(chain, descriptor.digest)
-        if chain in self._components.layers:
+        job = _LayerJob(
+            self._components, pins, origin, descriptor, parent, chain, diff_id, progress, self._download_slots
+        )
+        if job.can_reuse_layer():
             progress.report_layer_status("Already exists", name)
             return self._components.layers.get(chain)
         progress.report_layer_status("Pulling fs layer", name)
         if self._slots.locked() or self._active_downloads.get(descriptor.digest) is not None:
             progress.report_layer_status("Waiting", name)
         async with self._active_downloads.locks[descriptor.digest], self._slots:
-            if chain not in self._components.layers:
-                await self._create_layer(
-                    _LayerJob(
-                        self._components, pins, origin, descriptor, parent, diff_id, progress, self._download_slots
-                    )
-                )
+            if not job.can_reuse_layer():
+                await self._create_layer(job)
                 self._sharing.locator.schedule_report()
             progress.report_layer_status("Pull complete", name)
             return self._components.layers.get(chain)
@@ -70,19 +69,25 @@ class LayerPuller:
     async def _create_layer(self, layer: _LayerJob) -> None:
         """Create the layer. Download again from scratch if resumed data or data from other nodes turns out to be corrupt."""
         if layer.digest in self._components.blobs:
-            await layer.extract_stored()
+            await layer.verify_stored()
+            if not layer.can_reuse_layer():
+                await layer.extract_stored()
             return
+
+        request = layer.origin.blob_request(layer.digest)
         source = layer.origin.blob_source(layer.digest)
         with self._active_downloads.register(
-            layer.digest, layer.descriptor.size, public=layer.origin.is_public
+            layer.digest, layer.descriptor.size, public=request.public, scope=request.scope
         ) as blob:
             try:
                 while not await self._attempt_download(layer, blob, source):
                     layer.progress.report_layer_status("Retrying", short_digest(layer.digest))
                     blob.discard_corrupt_data()
             except BaseException:
-                self._sharing.locator.report_abandoned_download(layer.digest)
+                self._sharing.locator.report_abandoned_download(request.indexed_digest)
                 raise
+            if request.scope:
+                self._sharing.provenance.record_download(request.scope, layer.digest)
             if layer.origin.is_public:  # peers need it before the other layers are complete
                 self._components.blobs.mark_public([layer.digest])
 
@@ -111,6 +116,7 @@ class _LayerJob:
     origin: ImagePullSource
     descriptor: Descriptor
     parent: str
+    chain: str
     diff_id: str
     progress: TransferProgressReporter
     download_slots: asyncio.Semaphore
@@ -118,8 +124,18 @@ class _LayerJob:
     def __post_init__(self) -> None:
         self.digest = self.descriptor.digest
 
+    def can_reuse_layer(self) -> bool:
+        layers = self.components.layers
+        return self.chain in layers and self.origin.may_reuse_layer(layers.get(self.chain), self.descriptor)
+
+    async def verify_stored(self) -> None:
+        try:
+            await self.origin.verify_stored_blob(self.pins, self.descriptor)
+        except RegistryError as error:
+            raise translate_registry_error(error) from None
+
     async def extract_stored(self) -> None:
-        """Extract a blob that is already stored because another chain uses it."""
+        """Extract a blob that is already stored, which also checks its diff ID."""
         file = self.components.blobs.path(self.digest)
         size = file.stat().st_size
 

@@ -1,12 +1,13 @@
 """Fetches the content of one pull from other cluster nodes or from the registry.
 
 The registry authorizes access to private content. During an outage, so does the managers' record of its earlier response.
+A confined user may control that registry, so such a pull also reuses only content that came from the same repository.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Protocol
@@ -31,6 +32,7 @@ from worker.images.distribution.repository import (
 )
 from worker.images.distribution.shared_manifest import fetch_shared_manifest, read_media_type
 from worker.images.distribution.transport import RegistryTransport
+from worker.images.layers import Layer
 from worker.images.p2p.body import BatchedBodyReader
 from worker.images.p2p.partial_blob import BlobStream
 from worker.images.p2p.sharing import PeerBlobSharing
@@ -58,6 +60,9 @@ class ClusterRegistry(Protocol):
     async def has_blob(self, digest: str) -> bool:
         """Return whether any repository of the cluster registry holds this digest. Raises Unavailable."""
 
+    async def has_repository_blob(self, repository: str, digest: str) -> bool:
+        """Return whether this repository of the cluster registry holds the digest. Raises Unavailable."""
+
 
 class ImagePullSource:
     """Supplies the manifests and blobs of one pull. Use it inside `open()`.
@@ -81,6 +86,7 @@ class ImagePullSource:
         self.reference = reference
         self.authorized = False
         self._private = False  # authorized by `accepted_digest`, which does not show whether credentials are needed
+        self._confined = is_caller_confined()
         self._accepted_digest = accepted_digest
         self._caches_blobs = caches_blobs
         self._head: ManifestHead | None = None
@@ -121,20 +127,48 @@ class ImagePullSource:
         return not self._private and (self._repository is None or self._repository.is_anonymous)
 
     def blob_source(self, digest: str) -> ClusterBlobSource:
-        return self._sharing.blob_source(self._blob_request(digest), self._upstream())
+        return self._sharing.blob_source(self.blob_request(digest), self._upstream())
+
+    async def check_layers(self, layers: Sequence[Descriptor]) -> None:
+        """Raise NotFound if a confined user's manifest in the cluster registry lists a layer that its repository lacks.
+
+        The registry accepts such a manifest if the layer is marked as foreign.
+        """
+        if not self._confined or self._serving_registry is None:
+            return
+        for layer in layers:
+            if not await self._serving_registry.has_repository_blob(self.reference.path, layer.digest):
+                raise NotFound(f"layer {layer.digest} is not in repository {self.reference.name}: push the image again")
+
+    def may_reuse_layer(self, layer: Layer, descriptor: Descriptor) -> bool:
+        """Return whether an unpacked layer may replace the manifest's blob, although a config can claim any diff ID."""
+        if self._confined and self._serving_registry is not None:
+            return layer.digest == descriptor.digest
+        return self._sharing.may_reuse(self.blob_request(layer.digest))
+
+    async def verify_stored_blob(self, pins: GcPinSet, descriptor: Descriptor) -> None:
+        """Prove that this pull may use a stored blob. The caller must hold the digest's download lock."""
+        request = self.blob_request(descriptor.digest)
+        await self._sharing.verify_stored_blob(pins, request, descriptor.size, self._upstream())
 
     async def fetch_blob(self, pins: GcPinSet, descriptor: Descriptor) -> bytes:
         """Fetch a small blob into the store and return its content."""
         return await self._read_blob(pins, descriptor.digest, descriptor.size, self._upstream())
 
     async def _read_blob(self, pins: GcPinSet, digest: str, size: int | None, upstream: BlobUpstream | None) -> bytes:
-        request = self._blob_request(digest, seed=upstream is not None)
+        request = self.blob_request(digest, seed=upstream is not None)
         path = await self._sharing.ensure_blob(pins, request, size, upstream)
         return await asyncio.to_thread(path.read_bytes)
 
-    def _blob_request(self, digest: str, *, seed: bool = True) -> BlobRequest:
+    def blob_request(self, digest: str, *, seed: bool = True) -> BlobRequest:
         return BlobRequest(
-            digest, authorized=self.authorized, public=self.is_public, seed=seed, cached=self._caches_blobs
+            digest,
+            authorized=self.authorized,
+            public=self.is_public,
+            seed=seed,
+            cached=self._caches_blobs,
+            repository=self.reference.name if self._serving_registry is None else "",
+            confined=self._confined,
         )
 
     def _upstream(self) -> BlobUpstream:
@@ -172,7 +206,7 @@ class ImagePullSource:
         """Fetch the manifest or index that the reference names into the store."""
         digest = self.reference.digest
         if digest and not self.authorized:
-            needs_check = digest in self._components.blobs or self._credentials != ANONYMOUS or is_caller_confined()
+            needs_check = digest in self._components.blobs or self._credentials != ANONYMOUS or self._confined
             if manifest := await self._manifest_from_cluster(pins, digest):
                 if needs_check:
                     await self._check_public_digest(digest)
@@ -184,7 +218,7 @@ class ImagePullSource:
 
         An outage is tolerated, unless the user is confined and the cluster registry holds the manifest, possibly for another stack.
         """
-        if is_caller_confined() and self._cluster_registry and await self._cluster_registry.has_blob(digest):
+        if self._confined and self._cluster_registry and await self._cluster_registry.has_blob(digest):
             await self.resolve()
             return
         try:
@@ -215,7 +249,10 @@ class ImagePullSource:
         return await self._manifest_from_cluster(pins, head.digest) or await self._download_manifest(head.digest)
 
     async def _download_manifest(self, name: str) -> FetchedManifest:
-        return await (await self.repository()).fetch_manifest(name)
+        repository = await self.repository()
+        manifest = await repository.fetch_manifest(name)
+        self._sharing.provenance.record_download(self.reference.name, manifest.digest)
+        return manifest
 
     async def _manifest_from_cluster(self, pins: GcPinSet, digest: str) -> FetchedManifest | None:
         """Return the manifest if this node or a peer has it, and this pull is allowed to read it."""

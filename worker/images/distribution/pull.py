@@ -179,6 +179,7 @@ class _ImagePull:
             raise InvalidArgument(
                 f"invalid image: the config lists {len(diff_ids)} layers, but the manifest lists {len(manifest.layers)}"
             )
+        await self._origin.check_layers(manifest.layers)
         chains = chain_ids(diff_ids)
         if image not in self._components.catalog:
             pairs = zip(manifest.layers, chains, strict=True)

@@ -9,18 +9,28 @@ import stat
 from common.protocol.wire import IncomingBlob
 from worker.images.layout import ImageStorageLayout
 from worker.images.p2p.downloads import ActiveBlobDownloads
+from worker.images.p2p.provenance import BlobProvenance, scoped_digest
 
 MAX_REPORTED_BLOBS = 2000  # the most recently used ones are reported
 
 
 class LocalBlobInventory:
-    def __init__(self, layout: ImageStorageLayout, downloads: ActiveBlobDownloads) -> None:
+    def __init__(self, layout: ImageStorageLayout, downloads: ActiveBlobDownloads, provenance: BlobProvenance) -> None:
         self._blob_dir = layout.blobs
         self._downloads = downloads
+        self._provenance = provenance
 
     async def public_flag_by_digest(self) -> dict[bytes, bool]:
-        """Map the raw digest of each stored blob to whether it is public."""
-        return await asyncio.to_thread(self._scan)
+        """Map the raw digest and the scoped digests of each stored blob to whether it is public."""
+        return await asyncio.to_thread(self._scan_with_scopes, self._provenance.list_blobs())
+
+    def _scan_with_scopes(self, repository_blobs: set[tuple[str, str]]) -> dict[bytes, bool]:
+        flags = self._scan()
+        for repository, digest in repository_blobs:
+            is_public = flags.get(raw_digest(digest))
+            if is_public is not None:
+                flags[raw_digest(scoped_digest(repository, digest))] = is_public
+        return flags
 
     def _scan(self) -> dict[bytes, bool]:
         blobs = list[tuple[float, str, bool]]()
@@ -39,6 +49,10 @@ class LocalBlobInventory:
     def downloading(self) -> list[IncomingBlob]:
         blobs = self._downloads.partial_blobs()
         return [
-            IncomingBlob(bytes.fromhex(blob.digest.removeprefix("sha256:")), blob.public, blob.from_upstream)
+            IncomingBlob(raw_digest(scoped_digest(blob.scope, blob.digest)), blob.public, blob.from_upstream)
             for blob in blobs
         ]
+
+
+def raw_digest(digest: str) -> bytes:
+    return bytes.fromhex(digest.removeprefix("sha256:"))

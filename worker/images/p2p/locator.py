@@ -13,7 +13,7 @@ from contextlib import suppress
 from common.errors import Unavailable
 from common.ids import random_object_id
 from common.protocol import wire
-from worker.images.p2p.inventory import LocalBlobInventory
+from worker.images.p2p.inventory import LocalBlobInventory, raw_digest
 
 RESPONSE_TIMEOUT = 10.0  # seconds to wait for a manager's reply
 RECONNECT_GRACE_PERIOD = 3.0  # seconds to wait for a new session after losing one
@@ -153,10 +153,6 @@ class BlobLocator:
             await send(wire.BlobInventory(public=public, private=[digest for digest in digests if not held[digest]]))
         if receiving:
             await send(wire.BlobInventory(receiving=receiving[:MAX_DIGESTS_PER_MESSAGE]))
-
-
-def raw_digest(digest: str) -> bytes:
-    return bytes.fromhex(digest.removeprefix("sha256:"))
 
 
 def _batches(digests: list[bytes]) -> Iterator[list[bytes]]:

@@ -59,14 +59,15 @@ class PartialBlob:
     """Represents a download with `bytes_done` of `size` bytes in the file `path`. Readers must verify the data themselves.
 
     `public` lets any node in the cluster fetch it. `from_upstream` is set while this node downloads it from the registry and
-    seeds it to peers. `started` is set by fetch().
+    seeds it to peers. `started` is set by fetch(). If `scope` is set, all data comes from that repository.
     """
 
-    def __init__(self, path: Path, digest: str, size: int, *, public: bool = False) -> None:
+    def __init__(self, path: Path, digest: str, size: int, *, public: bool = False, scope: str = "") -> None:
         self.path = path
         self.digest = digest
         self.size = size
         self.public = public
+        self.scope = scope
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         self.bytes_done = os.fstat(self._file).st_size
         if self.bytes_done > size:

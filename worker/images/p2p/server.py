@@ -23,13 +23,15 @@ from worker.images.blobs import BlobStore
 from worker.images.p2p.client import (
     BLOBS_PATH,
     DONE_HEADER,
+    SCOPE_HEADER,
     STATE_COMPLETE,
     STATE_DOWNLOADING,
     STATE_HEADER,
 )
 from worker.images.p2p.downloads import ActiveBlobDownloads
-from worker.images.p2p.locator import raw_digest
-from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE
+from worker.images.p2p.inventory import raw_digest
+from worker.images.p2p.partial_blob import SEND_CHUNK_SIZE, PartialBlob
+from worker.images.p2p.provenance import BlobProvenance, scoped_digest
 from worker.peers.client import GRANT_HEADER
 from worker.peers.server import PeerRoute
 
@@ -52,9 +54,16 @@ class BlobAvailability(NamedTuple):
 class BlobServer:
     """Serves blobs on the peer port. `grant_key` returns the key with which the managers sign grants for this node."""
 
-    def __init__(self, blobs: BlobStore, downloads: ActiveBlobDownloads, grant_key: Callable[[], bytes]) -> None:
+    def __init__(
+        self,
+        blobs: BlobStore,
+        downloads: ActiveBlobDownloads,
+        provenance: BlobProvenance,
+        grant_key: Callable[[], bytes],
+    ) -> None:
         self._blobs = blobs
         self._downloads = downloads
+        self._provenance = provenance
         self._grant_key = grant_key
         self._active_streams = 0
 
@@ -66,12 +75,14 @@ class BlobServer:
         if not _DIGEST.fullmatch(digest):
             raise InvalidArgument(f"invalid sha256 digest {digest!r}")
         grant = request.headers.get(GRANT_HEADER, "")
+        scope = request.headers.get(SCOPE_HEADER, "")
         authorized = grants.verify_blob_grant(
-            self._grant_key(), grant, peer.node_id, raw_digest(digest), now=time.time()
+            self._grant_key(), grant, peer.node_id, raw_digest(scoped_digest(scope, digest)), now=time.time()
         )
         if authorized is None:
             raise Forbidden(f"node {peer.node_id} has no valid grant for blob {digest}", ("node", peer.node_id))
-        blob = self._availability(digest)
+        download = self._find_download(digest, scope)
+        blob = self._availability(digest, scope, download)
         if not (blob.public or authorized):
             raise Forbidden(
                 f"blob {digest} is private: the requesting node must first be authorized by the blob's registry"
@@ -90,13 +101,14 @@ class BlobServer:
             raise Unavailable(f"too many concurrent blob transfers (limit {MAX_CONCURRENT_STREAMS}): try another node")
         self._active_streams += 1
         try:
-            await self._send_blob(request, response, digest, start)
+            await self._send_blob(request, response, digest, download, start)
         finally:
             self._active_streams -= 1
         return response
 
-    async def _send_blob(self, request: web.Request, response: web.StreamResponse, digest: str, start: int) -> None:
-        download = self._downloads.get(digest)
+    async def _send_blob(
+        self, request: web.Request, response: web.StreamResponse, digest: str, download: PartialBlob | None, start: int
+    ) -> None:
         self._blobs.touch(digest)
         chunks = download.read_from(start) if download is not None else read_file_from(self._blobs.path(digest), start)
         await response.prepare(request)
@@ -112,11 +124,18 @@ class BlobServer:
             return
         await response.write_eof()
 
-    def _availability(self, digest: str) -> BlobAvailability:
+    def _find_download(self, digest: str, scope: str) -> PartialBlob | None:
         download = self._downloads.get(digest)
         # Do not offer a download that is still queued: two nodes could deadlock, each holding the slot that the other needs.
-        if download is not None and download.started:
+        if download is not None and download.started and download.scope == scope:
+            return download
+        return None
+
+    def _availability(self, digest: str, scope: str, download: PartialBlob | None) -> BlobAvailability:
+        if download is not None:
             return BlobAvailability(download.size, download.bytes_done, download.public, complete=False)
+        if scope and not self._provenance.has_blob(scope, digest):
+            raise NotFound(f"blob {digest} of repository {scope} not found on this node")
         try:
             size = self._blobs.path(digest).stat().st_size
         except FileNotFoundError:

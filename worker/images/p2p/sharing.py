@@ -16,6 +16,7 @@ from worker.images.p2p.downloads import ActiveBlobDownloads
 from worker.images.p2p.inventory import LocalBlobInventory
 from worker.images.p2p.locator import BlobLocator
 from worker.images.p2p.partial_blob import CONNECTION_ERRORS, BlobStream, PartialBlob
+from worker.images.p2p.provenance import BlobProvenance
 from worker.images.p2p.source import BlobRequest, BlobUpstream, ClusterBlobSource, PeerQuarantine
 from worker.images.pins import GcPinSet
 from worker.peers.client import PeerClient
@@ -34,7 +35,8 @@ class PeerBlobSharing:
         self._server = server
         self._quarantine = PeerQuarantine()
         self.downloads = ActiveBlobDownloads(components.layout)
-        self.locator = BlobLocator(LocalBlobInventory(components.layout, self.downloads))
+        self.provenance = BlobProvenance(components.catalog)
+        self.locator = BlobLocator(LocalBlobInventory(components.layout, self.downloads, self.provenance))
         self.peers = peers or PeerClient()
 
     @property
@@ -58,8 +60,9 @@ class PeerBlobSharing:
         path = self._components.blobs.path(request.digest)
         async with self.downloads.locks[request.digest], self.peers.keep_open():
             if request.digest not in self._components.blobs:
-                size = await self._query_size(request) if size is None else size
-                await self._fetch(pins, request, size, self.blob_source(request, upstream))
+                await self._fetch(pins, request, size, upstream)
+            elif request.scope:
+                await self.verify_stored_blob(pins, request, size, upstream)
             elif upstream is None and not (request.authorized or self._components.blobs.is_public(request.digest)):
                 raise NotFound(f"blob {request.digest} is private, and its registry has not authorized this request")
             if request.public:
@@ -69,6 +72,24 @@ class PeerBlobSharing:
         self._components.blobs.touch(request.digest)
         self.locator.schedule_report()
         return path
+
+    def may_reuse(self, request: BlobRequest) -> bool:
+        """Return whether the request is allowed to use this node's copy of the blob."""
+        if not request.scope:
+            return True
+        has_access = request.authorized or self._components.blobs.is_public(request.digest)
+        return has_access and self.provenance.has_blob(request.scope, request.digest)
+
+    async def verify_stored_blob(
+        self, pins: GcPinSet, request: BlobRequest, size: int | None, upstream: BlobUpstream | None
+    ) -> None:
+        """Download a stored blob again, unless the request may reuse it. The caller must hold the digest's lock."""
+        if self.may_reuse(request):
+            return
+        try:
+            await self._fetch(pins, request, size, upstream)
+        finally:
+            self.locator.report_again(request.indexed_digest)
 
     async def refresh_public_flag(self, digest: str) -> None:
         """Mark a blob that this node fetched with credentials as public if another node needed none."""
@@ -100,13 +121,18 @@ class PeerBlobSharing:
         """Report new blobs to the managers without waiting for the next interval."""
         self.locator.schedule_report()
 
-    async def _fetch(self, pins: GcPinSet, request: BlobRequest, size: int, source: ClusterBlobSource) -> None:
-        with self.downloads.register(request.digest, size, public=request.public) as blob:
+    async def _fetch(
+        self, pins: GcPinSet, request: BlobRequest, size: int | None, upstream: BlobUpstream | None
+    ) -> None:
+        if size is None:
+            size = await self._query_size(request)
+        source = self.blob_source(request, upstream)
+        with self.downloads.register(request.digest, size, public=request.public, scope=request.scope) as blob:
             while True:
                 try:
                     await blob.fetch(source)
                     if await blob.matches_digest():
-                        await self._components.blobs.move_in_file(pins, blob.path, request.digest)
+                        await self._store_download(pins, request, blob, source)
                         return
                     if not (source.should_retry_after_mismatch() or blob.resumed):
                         blob.path.unlink(missing_ok=True)
@@ -115,18 +141,30 @@ class PeerBlobSharing:
                         )
                     blob.discard_corrupt_data()
                 except BaseException:
-                    self.locator.report_abandoned_download(request.digest)
+                    self.locator.report_abandoned_download(request.indexed_digest)
                     raise
+
+    async def _store_download(
+        self, pins: GcPinSet, request: BlobRequest, blob: PartialBlob, source: ClusterBlobSource
+    ) -> None:
+        if request.digest in self._components.blobs:
+            await asyncio.to_thread(blob.path.unlink)  # the stored file carries the blob's flags
+        else:
+            await self._components.blobs.move_in_file(pins, blob.path, request.digest)
+
+        is_from_upstream = not (source.has_used_peers or blob.resumed)
+        if request.repository and (request.confined or is_from_upstream):
+            self.provenance.record_download(request.repository, request.digest)
 
     async def _query_size(self, request: BlobRequest) -> int:
         for _ in range(3):
             source = await self.locator.find_source(
-                request.digest, authorized=request.authorized, upstream=False, seed=False
+                request.indexed_digest, authorized=request.authorized, upstream=False, seed=False
             )
             if not source.node_id:
                 break
             with suppress(ShoalError, *CONNECTION_ERRORS):
-                return (await query_blob_progress(self.peers, source, request.digest))[1]
+                return (await query_blob_progress(self.peers, source, request.digest, request.scope))[1]
         raise NotFound(f"blob {request.digest} is not available from any other node")
 
     async def trim_cache_periodically(self) -> None:

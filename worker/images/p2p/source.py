@@ -19,6 +19,7 @@ from worker.host.registry_errors import RegistryError
 from worker.images.p2p.client import open_blob
 from worker.images.p2p.locator import BlobLocator
 from worker.images.p2p.partial_blob import BlobStream
+from worker.images.p2p.provenance import scoped_digest
 from worker.peers.client import PeerClient
 
 MAX_DIGEST_MISMATCHES = 2  # after this many, only the upstream is used
@@ -43,7 +44,7 @@ class BlobRequest:
 
     `authorized` means that the upstream registry allows this node to read the blob. `public` means that no authorization is needed.
     `seed` lets peers fetch the blob from this node during the download. `cached` keeps the blob while space permits, even if no image
-    references it.
+    references it. `repository` is set for an outside registry. A `confined` request accepts only data that came from that repository.
     """
 
     digest: str
@@ -51,6 +52,17 @@ class BlobRequest:
     public: bool = False
     seed: bool = True
     cached: bool = False
+    repository: str = ""
+    confined: bool = False
+
+    @property
+    def scope(self) -> str:
+        return self.repository if self.confined else ""
+
+    @property
+    def indexed_digest(self) -> str:
+        """Return the name under which the managers locate the blob."""
+        return scoped_digest(self.scope, self.digest)
 
 
 class PeerQuarantine:
@@ -91,12 +103,17 @@ class ClusterBlobSource:
         self._failure: Exception | None = None
         self._mismatch_count = 0
 
+    @property
+    def has_used_peers(self) -> bool:
+        return bool(self._contributors)
+
     @asynccontextmanager
     async def open(self, offset: int) -> AsyncIterator[BlobStream]:
         if self._source is None:
             self._source = await self._choose_source()
         if self._source.node_id:
-            async with open_blob(self._peers, self._source, self._request.digest, offset) as (stream, complete):
+            opened = open_blob(self._peers, self._source, self._request.digest, offset, self._request.scope)
+            async with opened as (stream, complete):
                 self._contributors[self._source.node_id] = complete
                 yield stream
         else:
@@ -137,7 +154,7 @@ class ClusterBlobSource:
             log.warning("peer served corrupt blob", digest=self._request.digest, peer=node)
             self._quarantine.add(node)
         self._mismatch_count += 1
-        used_peers = bool(self._contributors)
+        used_peers = self.has_used_peers
         self._excluded_nodes += self._contributors
         self._contributors.clear()
         self._source = None
@@ -156,7 +173,7 @@ class ClusterBlobSource:
         if len(self._excluded_nodes) < MAX_FAILED_PEERS and self._mismatch_count < MAX_DIGEST_MISMATCHES:
             try:
                 return await self._locator.find_source(
-                    request.digest,
+                    request.indexed_digest,
                     authorized=request.authorized,
                     public=request.public,
                     avoid={*self._excluded_nodes, *self._quarantine.nodes()},

@@ -79,6 +79,10 @@ class ClusterRegistryServer:
     async def has_blob(self, digest: str) -> bool:
         return digest in self._retained or bool(await self.metadata.find_sources(digest))
 
+    async def has_repository_blob(self, repository: str, digest: str) -> bool:
+        found = await self.metadata.find_blob(repository, digest)
+        return found.blob is not None
+
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         self._assignments = assignments
         if confirmed:
