@@ -111,7 +111,7 @@ async def _serve(
             location = await selector.select()
             backend = open_store_log(with_store_location(settings, location), start, tls)
             store = await stack.enter_async_context(open_store(backend.log, observe=histograms.commits.observe))
-            selector.check_opened(store)
+            await selector.check_opened(location, store)
         vault = keys.with_key_selector(lambda: next((cluster.key for cluster in store.view().all(Cluster)), ""))
         managers = (
             await stack.enter_async_context(_connect_to_managers(backend.group, identity.node_id, tls))

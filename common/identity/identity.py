@@ -54,6 +54,7 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     backup_id: str = ""  # this and the next field are as in Cluster
     is_rehearsal: bool = False
     is_only_node: bool | None = None  # of its cluster; None until a manager has reported that
+    records_store: bool = False  # its store has been recorded from the first start, so no record means no state
 
     @property
     def renew_at(self) -> float:
@@ -95,4 +96,4 @@ def new_encryption_key() -> bytes:
 def standalone_identity(node_id: str = "", cluster_key: bytes = b"") -> NodeIdentity:
     """Create the identity of a standalone node on its first start."""
     keys = NodeSecretKeys(cluster=cluster_key or new_encryption_key())
-    return NodeIdentity(node_id=node_id or random_object_id(), keys=keys)
+    return NodeIdentity(node_id=node_id or random_object_id(), keys=keys, records_store=True)

@@ -8,9 +8,12 @@ import pytest
 
 from common.errors import Unavailable
 from common.identity import NodeIdentity
-from common.model import Cluster, Node, NodeSpec
+from common.identity.identity import standalone_identity
+from common.model import Cluster, Node, NodeSpec, Service, ServiceSpec, Task, TaskState
 from common.net.etcd_probe import probe_etcd
 from common.net.store_api import RAFT_LOCATION, StoreLocation
+from common.protocol.assignment_journal import JOURNAL_FILE, AssignmentJournal
+from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from manager.recovery.migration import selection
 from manager.recovery.migration.store_location import save_store_location
@@ -115,8 +118,6 @@ async def test_emptied_store_is_not_opened(server: EtcdCluster, tmp_path: Path) 
 async def test_node_of_an_earlier_release_finds_its_state(
     server: EtcdCluster, stopped: str, tmp_path: Path, identity: NodeIdentity
 ) -> None:
-    (tmp_path / "usage").mkdir()
-    (tmp_path / "usage" / "history").touch()
     with pytest.raises(Unavailable, match="state is not in"):
         await select(tmp_path, server.store, identity)
 
@@ -159,7 +160,7 @@ async def check_log_with_standalone_snapshot(root: Path, voters: list[str]) -> N
 
     selector = selection.StoreSelector(DaemonSettings(root=root), MEMBER, [], AsyncMock())
     async with open_store(RaftLog(root / "raft", "node", joins=True)) as store:
-        selector.check_opened(store)
+        await selector.check_opened(RAFT_LOCATION, store)
 
 
 async def test_abandoned_raft_log_is_refused(tmp_path: Path) -> None:
@@ -169,3 +170,36 @@ async def test_abandoned_raft_log_is_refused(tmp_path: Path) -> None:
 
 async def test_shared_raft_log_is_not_judged_by_its_snapshot(tmp_path: Path) -> None:
     await check_log_with_standalone_snapshot(tmp_path, ["node", "second", "third"])
+
+
+def assign_task(root: Path, node_id: str = "node") -> None:
+    task = Task(id="task", service_id="web", node_id=node_id, desired_state=TaskState.RUNNING)
+    AssignmentJournal(root / JOURNAL_FILE).save(Assignments(tasks={task.id: task}), None)
+
+
+async def test_only_a_new_node_starts_with_an_empty_store(server: EtcdCluster, tmp_path: Path) -> None:
+    assign_task(tmp_path, "identity before leaving")
+    for setting in ("raft", server.store):
+        assert (await select(tmp_path, setting, standalone_identity())).store == setting
+        with pytest.raises(Unavailable, match="state is not in"):
+            await select(tmp_path, setting, STANDALONE)
+
+
+async def test_etcd_without_the_running_services_is_not_selected(server: EtcdCluster, tmp_path: Path) -> None:
+    await fill(server, tmp_path)  # an earlier release ran briefly with this setting
+    (tmp_path / "raft").mkdir()
+    assign_task(tmp_path)
+    assert await select(tmp_path, server.store, STANDALONE) == RAFT_LOCATION
+
+
+async def test_raft_log_without_the_running_services_is_refused(tmp_path: Path) -> None:
+    assign_task(tmp_path)
+    selector = selection.StoreSelector(DaemonSettings(root=tmp_path), STANDALONE, [], AsyncMock())
+    async with open_store(RaftLog(tmp_path / "raft", "node")) as store:
+        await store.commit([PutObject(Cluster(id="former", implicit=True)), PutObject(Node(id="node"))])
+        with pytest.raises(Unavailable, match="state is not in"):
+            await selector.check_opened(RAFT_LOCATION, store)
+        await store.commit([PutObject(Service(id="web", spec=ServiceSpec(name="web")))])
+
+    async with open_store(RaftLog(tmp_path / "raft", "node")) as store:
+        await selector.check_opened(RAFT_LOCATION, store)

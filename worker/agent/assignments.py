@@ -9,16 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
+from common.protocol.assignment_journal import AssignmentJournal, merge_assignments
 from common.protocol.wire import Assignments, Complete, Incremental, assignments_digest
-from worker.agent.journal import AssignmentJournal
 
-ASSIGNMENT_KINDS = tuple(field.name for field in msgspec.structs.fields(Assignments))
 PERSISTED_KINDS = ("tasks", "networks", "endpoints", "peers", "holds", "homes")
 
 
@@ -45,9 +42,7 @@ class AssignmentSet:
 
     def load(self) -> None:
         """Load the persisted assignments. A missing or unreadable file counts as empty."""
-        self.current = Assignments()
-        for message in self._journal.load():
-            self.current = message.assignments if isinstance(message, Complete) else _merge(self.current, message)
+        self.current = self._journal.load()
 
     def make_save_callback(self) -> Callable[[], None]:
         """Return a function that durably saves the current set's PERSISTED_KINDS.
@@ -82,7 +77,7 @@ class AssignmentSet:
                 f"gap in the assignment stream: message {self.sequence} was followed by {message.sequence}"
             )
         else:
-            self.current = _merge(self.current, message)
+            self.current = merge_assignments(self.current, message)
             self._queue_for_journal(message)
         self.sequence = message.sequence
         if first or isinstance(message, Complete) or message.changed.endpoints or "endpoints" in message.removed:
@@ -99,15 +94,3 @@ class AssignmentSet:
 
 def _persistable_subset(assignments: Assignments) -> Assignments:
     return Assignments(**{kind: getattr(assignments, kind) for kind in PERSISTED_KINDS})
-
-
-def _merge(current: Assignments, message: Incremental) -> Assignments:
-    """Apply an incremental update. Unchanged kinds keep their dict objects, so consumers can compare by identity."""
-    merged: dict[str, dict[str, Any]] = {}
-    for kind in ASSIGNMENT_KINDS:
-        changed, removed = getattr(message.changed, kind), message.removed.get(kind, ())
-        if changed or removed:
-            objects = merged[kind] = {**getattr(current, kind), **changed}
-            for key in removed:
-                objects.pop(key, None)
-    return replace(current, **merged)

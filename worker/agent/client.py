@@ -17,6 +17,7 @@ from common.errors import ShoalError
 from common.ids import random_object_id
 from common.model import NodeDescription
 from common.protocol import wire
+from common.protocol.assignment_journal import JOURNAL_FILE
 from common.protocol.checkup import DoctorFinding
 from common.settings import DaemonSettings
 from worker.agent.agent import TaskAgent
@@ -69,7 +70,7 @@ class ManagerSession:
     def __post_init__(self) -> None:
         self._instance = random_object_id()
         self._networks = self.services.networks
-        self._assignment_set = AssignmentSet(self.settings.root / "session" / "assignments")
+        self._assignment_set = AssignmentSet(self.settings.root / JOURNAL_FILE)
         self._pool = VolumePoolLayout(self.settings.root)
         self._outbox = TaskStatusOutbox()
         self._drainer = ConnectionDrainer(self._wait_programmed, self._outbox.wait_sent)

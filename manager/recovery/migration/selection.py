@@ -1,14 +1,15 @@
 """Decides which store holds this node's state, each time its manager starts.
 
 The node's record decides, and the `store` setting can only supply other endpoints for the same state. A node without a record asks
-the other managers, or looks for its state in the configured etcd and then on its disk. Only a node that has never had any state
-starts with an empty store. If the state is not found, the manager does not start, so the containers keep running.
+the other managers, or looks for its state in the configured etcd and then on its disk. A standalone node may have used both,
+so the store must also know the services that the node runs. Only a node that has never had any state starts with an empty store.
+If the state is not found, the manager does not start, so the containers keep running.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -17,9 +18,10 @@ import structlog
 from msgspec.structs import replace
 
 from common.errors import ShoalError, Unavailable
-from common.identity import NodeIdentity, NodeIdentityFile
-from common.model import Cluster, Node
+from common.identity import NodeIdentity
+from common.model import Cluster, Node, Service, TaskState
 from common.net.store_api import RAFT_LOCATION, StoreLocation
+from common.protocol.assignment_journal import JOURNAL_FILE, AssignmentJournal
 from common.settings import DaemonSettings
 from manager.recovery.migration.store_location import (
     LOCATION_FILE,
@@ -67,16 +69,30 @@ class StoreSelector:
             log.warning("ignoring the store setting, because the state is in Raft: use `shoal cluster migrate`")
         return record.location
 
-    def check_opened(self, store: Store) -> None:
-        """Raise Unavailable if a member has opened the Raft log that an earlier release abandoned when it switched to etcd."""
-        if not self.identity.cluster_id or load_store_record(self.settings.root):
+    async def check_opened(self, location: StoreLocation, store: Store) -> None:
+        """Raise Unavailable if this is the Raft log that an earlier release abandoned when it switched to etcd."""
+        if location != RAFT_LOCATION or load_store_record(self.settings.root):
             return
         if not store.is_leader():  # only a sole voter opens with its whole log applied, and an abandoned log has one
             return
 
         view = store.view()
-        if any(cluster.implicit for cluster in view.all(Cluster)) and not holds_node_state(view, self.identity):
+        is_standalone_log = any(cluster.implicit for cluster in view.all(Cluster))
+        if self.identity.cluster_id and is_standalone_log and not holds_node_state(view, self.identity):
             raise self._state_not_found()
+        if not _knows_services(view, await self._list_running_services()):
+            raise self._state_not_found()
+
+    async def _list_running_services(self) -> set[str]:
+        """Return the IDs of the services that a standalone node was last assigned to run."""
+        if self.identity.cluster_id:
+            return set()  # the cluster ID identifies a member's store
+        assignments = await asyncio.to_thread(AssignmentJournal(self.settings.root / JOURNAL_FILE).load)
+        return {
+            task.service_id
+            for task in assignments.tasks.values()
+            if task.node_id == self.identity.node_id and task.desired_state == TaskState.RUNNING
+        }
 
     def _activate_restored_state(self) -> None:
         """Switch to the Raft log that a restore has staged for this identity, if there is one."""
@@ -98,31 +114,26 @@ class StoreSelector:
             return await self._choose_endpoints(reported, 0) if reported.is_etcd else reported
         if not configured.is_etcd:
             if configured == RAFT_LOCATION and not self.identity.cluster_id:
-                self._require_new_node()
+                await self._require_new_node()
             return configured  # a member's empty Raft log serves nothing until the other managers have filled it
 
         # Several new nodes can have the same settings, so the prefix itself is left to the one that runs `swarm init`.
         standalone = replace(configured, prefix=f"{configured.prefix}/standalone/{self.identity.node_id}")
+        services = await self._list_running_services()
         for location in (configured, standalone):
-            contents = await self._read_etcd(location)
+            contents = await self._read_etcd(location, services)
             if not contents.error:
                 return location
             if not contents.is_readable:
                 raise Unavailable(contents.error)
         if has_raft_log:
             return RAFT_LOCATION
-        self._require_new_node()
+        await self._require_new_node()
         return standalone
 
-    def _require_new_node(self) -> None:
-        if self.identity.cluster_id or self._has_usage_history():
+    async def _require_new_node(self) -> None:
+        if self.identity.cluster_id or not self.identity.records_store or await self._list_running_services():
             raise self._state_not_found()
-
-    def _has_usage_history(self) -> bool:
-        """Return whether a manager has run tasks under this identity. With etcd, earlier releases left no other data on disk."""
-        identity_file = NodeIdentityFile(self.settings.root).path
-        created_at = identity_file.stat().st_mtime if identity_file.exists() else 0
-        return any(file.stat().st_mtime > created_at for file in (self.settings.root / "usage").glob("*"))
 
     def _state_not_found(self) -> Unavailable:
         return Unavailable(
@@ -173,7 +184,7 @@ class StoreSelector:
             )
         return ""
 
-    async def _read_etcd(self, location: StoreLocation) -> _EtcdContents:
+    async def _read_etcd(self, location: StoreLocation, services: Collection[str] = ()) -> _EtcdContents:
         from manager.store.etcd.factory import create_etcd_client
         from manager.store.etcd.inspection import read_etcd_state
 
@@ -185,11 +196,16 @@ class StoreSelector:
             return _EtcdContents(error.message)
 
         view = LiveStoreView(machine.tables, datetime.now(UTC))
-        if holds_node_state(view, self.identity):
+        if holds_node_state(view, self.identity) and _knows_services(view, services):
             return _EtcdContents("", True, etcd_id, view.revision, has_migrated=machine.migration is not None)
         problem = "holds another cluster" if view.count(Cluster) else "is empty"
         remedy = "restore etcd from a snapshot, or set store to the endpoints that hold this cluster's state"
         return _EtcdContents(f"{location} {problem}: {remedy}", is_readable=True)
+
+
+def _knows_services(view: StoreView, services: Collection[str]) -> bool:
+    """Return whether the view has any of the services. One is enough, because the node may have missed the removal of others."""
+    return not services or any(view.get(Service, service) for service in services)
 
 
 def holds_node_state(view: StoreView, identity: NodeIdentity) -> bool:

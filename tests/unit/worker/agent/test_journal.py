@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from common.model import Secret, SecretSpec, TaskState
+from common.protocol.assignment_journal import MIN_APPEND_BUDGET
 from common.protocol.wire import Assignments, Complete, Incremental
 from tests.harness.tasks import make_assignments, task
 from worker.agent.assignments import AssignmentSet
-from worker.agent.journal import MIN_APPEND_BUDGET
 
 
 @pytest.fixture

@@ -10,12 +10,16 @@ import struct
 import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from common.fs.durable import append_file, write_file_atomically
 from common.protocol.wire import Assignments, Complete, Incremental, encode
 
+JOURNAL_FILE = Path("session") / "assignments"  # under the root
+ASSIGNMENT_KINDS = tuple(field.name for field in msgspec.structs.fields(Assignments))
 MIN_APPEND_BUDGET = 64 << 10  # bytes that may be appended, however small the first frame is
 _FRAME_HEADER = struct.Struct("<II")
 _decode = msgspec.msgpack.Decoder(Complete | Incremental).decode
@@ -28,13 +32,18 @@ class AssignmentJournal:
         self._path = path
         self._append_budget = 0  # bytes; 0 if the end of the file may be torn
 
-    def load(self) -> list[Complete | Incremental]:
-        """Return the stored messages, or [] if the file is missing or unreadable."""
+    def load(self) -> Assignments:
+        """Return the stored assignments, which are empty if the file is missing or unreadable."""
         self._append_budget = 0
         try:
-            return [*_decode_frames(self._path.read_bytes())]
+            messages = [*_decode_frames(self._path.read_bytes())]
         except (OSError, msgspec.MsgspecError):
-            return []
+            return Assignments()
+
+        current = Assignments()
+        for message in messages:
+            current = message.assignments if isinstance(message, Complete) else merge_assignments(current, message)
+        return current
 
     def save(self, assignments: Assignments, updates: Sequence[Incremental] | None) -> None:
         """Persist `assignments`. `updates` holds the updates since the last call, or None to force a rewrite.
@@ -55,6 +64,18 @@ class AssignmentJournal:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         write_file_atomically(self._path, data)
         self._append_budget = max(len(data), MIN_APPEND_BUDGET)
+
+
+def merge_assignments(current: Assignments, message: Incremental) -> Assignments:
+    """Apply an incremental update. Unchanged kinds keep their dict objects, so consumers can compare by identity."""
+    merged: dict[str, dict[str, Any]] = {}
+    for kind in ASSIGNMENT_KINDS:
+        changed, removed = getattr(message.changed, kind), message.removed.get(kind, ())
+        if changed or removed:
+            objects = merged[kind] = {**getattr(current, kind), **changed}
+            for key in removed:
+                objects.pop(key, None)
+    return replace(current, **merged)
 
 
 def _encode_frame(message: Complete | Incremental) -> bytes:
