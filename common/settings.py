@@ -8,6 +8,7 @@ from __future__ import annotations
 import grp
 import hashlib
 from functools import cached_property
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -20,6 +21,15 @@ DEFAULT_STATE = "/run/shoal"
 DEFAULT_GROUP = "shoal"
 DEFAULT_REGISTRY_PORT = 5000
 _DEFAULT_REGISTRY_ADDRESS = f"localhost:{DEFAULT_REGISTRY_PORT}"
+_INGRESS_FALLBACK_SUBNETS = (
+    "172.16.192.0/19",
+    "172.16.160.0/19",
+    "172.16.128.0/19",
+    "172.16.96.0/19",
+    "172.16.64.0/19",
+    "192.168.224.0/19",
+    "192.168.192.0/19",
+)
 
 
 def group_id(name: str) -> int | None:
@@ -158,6 +168,19 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
             return ["10.83.0.0/16", "10.0.0.0/8"]
         number = int(self.instance_suffix[:3], 16) << 4
         return [f"10.{number >> 8}.{number & 255}.0/20", f"10.{number >> 8}.0.0/16", "10.0.0.0/8"]
+
+    @property
+    def ingress_fallback_subnets(self) -> list[str]:
+        """Return the subnets for a new cluster's ingress network if the host routes all of `overlay_address_pools`.
+
+        They are outside the pools of bridge networks, and omit both ends of 172.16.0.0/16, where compose files have fixed subnets.
+        """
+        bridge_pools = [ip_network(pool.rpartition(":")[0], strict=False) for pool in self.address_pools]
+        return [
+            subnet
+            for subnet in _INGRESS_FALLBACK_SUBNETS
+            if not any(ip_network(subnet).overlaps(pool) for pool in bridge_pools)
+        ]
 
     @property
     def socket(self) -> Path:

@@ -38,6 +38,7 @@ class Context:
     address_pools: Sequence[str]
     hostname_checker: HostnameChecker = field(default_factory=HostnameChecker)
     store_location: StoreLocation = RAFT_LOCATION
+    ingress_fallback_subnets: Sequence[str] = ()
 
     @property
     def view(self) -> StoreView:

@@ -136,6 +136,7 @@ async def _serve(
             identity.node_id,
             settings.overlay_address_pools,
             store_location=location,
+            ingress_fallback_subnets=settings.ingress_fallback_subnets,
         )
         migration = StoreMigrationEndpoints(
             store, settings, identity.node_id, location, partial(require_store_access, dispatcher)
@@ -168,7 +169,7 @@ async def _serve(
         controllers = partial(all_controllers, context, daemon, capture, settings.replace_managers_after)
         group.create_task(run_controllers(store, controllers, histograms.observe_sync), name="controllers")
         if tls is None:
-            group.create_task(_bootstrap(store, identity.node_id, settings.overlay_address_pools), name="bootstrap")
+            group.create_task(_bootstrap(store, identity.node_id, settings), name="bootstrap")
         else:
             group.create_task(
                 _detect_missed_migration(settings.root, location, store, backend.group, identity, tls),
@@ -253,9 +254,12 @@ async def _wait_for_node_state(store: StateStore, identity: NodeIdentity) -> Non
         await anext(events)
 
 
-async def _bootstrap(store: StateStore, node_id: str, pools: Sequence[str]) -> None:
+async def _bootstrap(store: StateStore, node_id: str, settings: DaemonSettings) -> None:
     await store.wait_for_leadership(True)
-    await store.commit(bootstrap_changes(store.view(), node_id, pools, describe_local_node()))
+    changes = bootstrap_changes(
+        store.view(), node_id, settings.overlay_address_pools, describe_local_node(), settings.ingress_fallback_subnets
+    )
+    await store.commit(changes)
 
 
 @asynccontextmanager

@@ -343,6 +343,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
       (manager/loops/key_rotation.py). Only managers hold the keys themselves.
     - `data_path_encryption`, `default_ipv6`: overlay networks inherit these (manager/state/network_defaults.py).
+    - `ingress_fallback_subnets`: used if the nodes route all of `default_addr_pool`. Empty if the user has chosen that pool.
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
     - `shared_paths`: the host directories that have the same content on all nodes, and therefore pin no task.
     - `auto_rebalance`: tasks are rebalanced when a node becomes available.
@@ -368,6 +369,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     data_path_encryption: bool = False
     default_ipv6: bool = field(name="DefaultIPv6", default=False)
     default_addr_pool: list[str] = field(default_factory=lambda: ["10.0.0.0/8"])
+    ingress_fallback_subnets: list[str] = []
     subnet_size: int = 24
     join_secrets: JoinSecrets = JoinSecrets()
     unlock_key: bytes = b""  # encrypts managers' keys on disk, itself encrypted by the Vault; empty without autolock

@@ -101,7 +101,8 @@ class SwarmApi(Endpoints):
             raise Unavailable(
                 'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
             )
-        cluster = apply_autolock(initialize_ca(_apply_init_request(current, body), context.vault), context.vault)
+        requested = _apply_init_request(current, body, context.ingress_fallback_subnets)
+        cluster = apply_autolock(initialize_ca(requested, context.vault), context.vault)
         peer = PeerIdentity(context.node_id, "manager", cluster.id)
         certificate = await issue_certificate(cluster, context.vault, body.csr, peer) if body.csr else ""
 
@@ -124,10 +125,13 @@ class SwarmApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             return _erase_cluster(view, node_id), None
 
+        def bootstrap(view: StoreView) -> tuple[Sequence[Change], None]:
+            pools = self._context.address_pools
+            fallback = self._context.ingress_fallback_subnets
+            return bootstrap_changes(view, node_id, pools, describe_local_node(), fallback), None
+
         await self._context.transact(build)
-        await self._context.transact(
-            lambda view: (bootstrap_changes(view, node_id, self._context.address_pools, describe_local_node()), None)
-        )
+        await self._context.transact(bootstrap)
         return http.empty_response(200)
 
     async def update(self, request: web.Request) -> web.Response:
@@ -221,6 +225,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         join_secrets=JoinSecrets(),
         unlock_key=b"",
         network_keys=0,
+        ingress_fallback_subnets=[],
         volume_restores=[],
         compose_imports=[],
     )
@@ -292,7 +297,7 @@ def apply_autolock(cluster: Cluster, vault: Vault, *, rotate: bool = False) -> C
     return replace(cluster, unlock_key=vault.seal(cluster.id, make_unlock_key().encode()))
 
 
-def _apply_init_request(cluster: Cluster, body: SwarmInitRequest) -> Cluster:
+def _apply_init_request(cluster: Cluster, body: SwarmInitRequest, ingress_fallback_subnets: Sequence[str]) -> Cluster:
     return replace(
         cluster,
         implicit=False,
@@ -302,6 +307,7 @@ def _apply_init_request(cluster: Cluster, body: SwarmInitRequest) -> Cluster:
         default_ipv6=body.default_ipv6,
         auto_rebalance_stateless=body.rebalance_stateless,
         default_addr_pool=body.default_addr_pool or cluster.default_addr_pool,
+        ingress_fallback_subnets=[] if body.default_addr_pool else [*ingress_fallback_subnets],
         subnet_size=body.subnet_size or cluster.subnet_size,
     )
 

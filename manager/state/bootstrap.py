@@ -26,7 +26,11 @@ def describe_local_node() -> NodeDescription:
 
 
 def bootstrap_changes(
-    view: StoreView, node_id: str, pools: Sequence[str], description: NodeDescription | None = None
+    view: StoreView,
+    node_id: str,
+    pools: Sequence[str],
+    description: NodeDescription | None = None,
+    ingress_fallback_subnets: Sequence[str] = (),
 ) -> list[Change]:
     """Return the changes that create any missing initial objects: the cluster, this node as its manager, and the built-in networks.
 
@@ -35,7 +39,12 @@ def bootstrap_changes(
     check_cluster_membership(view, node_id)
     changes: list[Change] = []
     if not view.count(Cluster):
-        cluster = Cluster(id=random_object_id(), implicit=True, default_addr_pool=[*pools])
+        cluster = Cluster(
+            id=random_object_id(),
+            implicit=True,
+            default_addr_pool=[*pools],
+            ingress_fallback_subnets=[*ingress_fallback_subnets],
+        )
         changes += [PutObject(cluster), PutObject(new_ingress_network())]
     if view.get(Node, node_id) is None:
         changes.append(PutObject(replace(new_manager_node(node_id), description=description or NodeDescription())))

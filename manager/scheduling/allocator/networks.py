@@ -51,6 +51,7 @@ def allocate_networks(view: StoreView, networks: Sequence[Network]) -> Iterator[
 
     for_ingress = chain(
         _take_large_subnet(default_pools, used, local),
+        _take_free_subnets(_ingress_fallback_pools(view), used, local),
         take_subnets(local),
         _take_large_subnet(default_pools, used, small),
         take_subnets(small, []),
@@ -141,6 +142,11 @@ def _node_local_subnets(view: StoreView) -> Iterator[Subnet]:
 def _default_pools(view: StoreView) -> list[tuple[str, int]]:
     cluster = next(iter(view.all(Cluster)), Cluster(id=""))
     return [(pool, cluster.subnet_size) for pool in cluster.default_addr_pool]
+
+
+def _ingress_fallback_pools(view: StoreView) -> list[tuple[str, int]]:
+    subnets = (subnet for cluster in view.all(Cluster) for subnet in cluster.ingress_fallback_subnets)
+    return [(subnet, ip_network(subnet).prefixlen) for subnet in subnets]
 
 
 def _take_free_subnets(pools: list[tuple[str, int]], used: list[Subnet], avoid: Sequence[Subnet] = ()) -> Iterator[str]:

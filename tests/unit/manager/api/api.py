@@ -10,6 +10,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from common.api.parse import parse_base64_json_header
 from common.errors import Unauthorized
+from common.settings import DaemonSettings
 from manager.api.routes import routes
 from manager.api.server import create_local_app
 from manager.context import Context
@@ -85,7 +86,16 @@ async def open_manager_api() -> AsyncIterator[Api]:
     async with open_store(InMemoryConsensusLog()) as store:
         await store.commit(bootstrap_changes(store.view(), NODE, POOLS))
         vault = Vault(bytes(32))
-        context = Context(store, Dispatcher(store), vault, StandaloneConsensusGroup(NODE), NODE, POOLS)
+        fallback = DaemonSettings().ingress_fallback_subnets
+        context = Context(
+            store,
+            Dispatcher(store),
+            vault,
+            StandaloneConsensusGroup(NODE),
+            NODE,
+            POOLS,
+            ingress_fallback_subnets=fallback,
+        )
         extra_apis = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
         all_routes = [*routes(context), *chain.from_iterable(part.routes() for part in extra_apis)]
         async with TestClient(TestServer(create_local_app(all_routes, store))) as client:

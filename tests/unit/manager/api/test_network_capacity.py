@@ -12,6 +12,7 @@ from manager.dispatcher.proxy_config import build_proxy_settings
 from manager.findings.advice import advice_findings
 from manager.findings.finding import Kind
 from manager.scheduling.allocator.addresses import AddressAllocator
+from manager.scheduling.allocator.nodes import node_network_errors
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
@@ -76,6 +77,33 @@ async def test_ingress_subnet_follows_the_pools_and_routes(
 
     for number, subnet in enumerate(("10.0.1.0/24", "10.0.9.0/24", "10.83.2.0/24")):
         await create_network(manager, f"explicit{number}", subnet)
+
+
+@pytest.mark.parametrize(
+    ("routes", "ingress"),
+    [
+        (["10.0.0.0/8"], "172.16.192.0/19"),
+        (["10.0.0.0/8", "172.16.200.0/24"], "172.16.160.0/19"),
+        (["10.0.0.0/8", "172.16.0.0/12"], "10.255.224.0/19"),
+    ],
+)
+async def test_ingress_leaves_a_routed_pool_that_the_user_did_not_choose(
+    manager: Api, routes: list[str], ingress: str
+) -> None:
+    (node,) = manager.store.view().all(Node)
+    await manager.store.commit([PutObject(replace(node, description=replace(node.description, subnets=routes)))])
+    await manager.post("/swarm/init", {"ListenAddr": "0.0.0.0:2377"})
+    await manager.settle()
+
+    assert await fetch_subnet(manager, "ingress") == ingress
+    warning = node_network_errors(manager.store.view())[node.id]
+    assert ("overlaps" in warning) == ingress.startswith("10.")
+    assert "IngressFallbackSubnets" not in await manager.get("/swarm")
+
+
+def test_ingress_fallback_avoids_the_pools_of_bridge_networks() -> None:
+    settings = DaemonSettings(address_pools=["172.17.0.0/12:16"])
+    assert settings.ingress_fallback_subnets == ["192.168.224.0/19", "192.168.192.0/19"]
 
 
 async def test_plan_and_doctor_warn_before_a_network_is_full(manager: Api) -> None:
