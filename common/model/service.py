@@ -582,6 +582,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/accepted_images.py).
+    - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings, so an older manager may drop them.
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
       the version of its last `up -V` (manager/stacks/removed_services.py).
@@ -623,6 +624,7 @@ class Service(Object, frozen=True, kw_only=True):
     import_node: str = ""
     accepted_images: dict[str, str] = {}
     image_copies: dict[str, str] = {}
+    uncopied_volumes: tuple[str, ...] = ()
     unpublished: bool = False
     synced_versions: list[int] = []
     updated_by: str = ""

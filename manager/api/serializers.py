@@ -71,6 +71,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "request_failures",
         "accepted_images",
         "image_copies",
+        "uncopied_volumes",
         "former_services",
         "import_node",
         "unpublished",

@@ -31,6 +31,7 @@ from manager.stacks.rerun import retry_with_new_credentials
 from manager.stacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.rotated_values import describe_restored_values
 from manager.state import cluster_credentials
+from manager.state.docker_volumes import list_uncopied_volumes
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait
 from manager.state.lookup import require_object
 from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
@@ -89,6 +90,7 @@ class ServicesApi(Endpoints):
             spec = body if body.name else replace(body, name=_generate_name(view))
             view, spec, network = with_default_network(view, spec)
             service = replace(admit_new_service(view, id, spec), credentials=credentials)
+            service = replace(service, uncopied_volumes=list_uncopied_volumes(view, service.spec))
             return [*network, PutObject(service)], [*spec_warnings(view, service.spec)]
 
         warnings = await _request_warnings(self._context, request, body)

@@ -23,6 +23,7 @@ from manager.findings.finding import Finding, Kind
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
+from manager.state.docker_volumes import describe_docker_volume_nodes, list_volumes_started_empty
 from manager.state.lookup import node_name, summarize_names
 from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
 from manager.state.volumes import (
@@ -43,6 +44,7 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
     yield from check_rehearsal(view)
     yield from check_sole_manager(view)
     yield from check_stranded_volumes(view)
+    yield from check_uncopied_volumes(view)
     yield from find_unencrypted_networks(view)
     yield from find_missing_ipv6(view)
     yield from find_published_databases(view)
@@ -146,3 +148,14 @@ def check_stranded_volumes(view: StoreView) -> Iterator[Finding]:
                 f"{service.spec.name}`; to keep tasks with their data, run `shoal swarm update --volumes pinned`"
             )
             yield Finding(Kind.STRANDED_VOLUME, WARNING, service.spec.name, text, hint)
+
+
+def check_uncopied_volumes(view: StoreView) -> Iterator[Finding]:
+    """Repeat the warning of a service's creation, which `docker stack deploy` does not print."""
+    for name in sorted({name for service in view.all(Service) for name in list_volumes_started_empty(view, service)}):
+        nodes = describe_docker_volume_nodes(view, name)
+        text = f"volume {name} started empty, although Docker has a volume of that name on {nodes}"
+        hint = (
+            "to use Docker's data, follow docs/guides/from-docker.md; this warning ends once Docker's volume is removed"
+        )
+        yield Finding(Kind.UNCOPIED_VOLUME, WARNING, name, text, hint)

@@ -110,6 +110,7 @@ class Kind(Enum):
     HAPROXY = KindSpec(SubjectType.NODE, "", "haproxy", category=Category.ADVICE)
     SOLE_MANAGER = KindSpec(SubjectType.NODE, "", "volumes", category=Category.ADVICE)
     STRANDED_VOLUME = KindSpec(SubjectType.SERVICE, "", "volumes", category=Category.ADVICE)
+    UNCOPIED_VOLUME = KindSpec(SubjectType.VOLUME, "", "volumes", category=Category.ADVICE)
     PUBLISHED_DATABASE = KindSpec(SubjectType.SERVICE, "", "ports", category=Category.ADVICE)
 
 

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from common.auth import caller
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.model import Node, ServiceSpec
-from common.model.shared import Mount
+from common.model import ServiceSpec
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.colocation import Link, find_group, find_socket_watchers, has_constraints
+from manager.state.docker_volumes import describe_docker_volume_nodes, list_uncopied_volumes
 from manager.state.group_locations import find_data_nodes
 from manager.state.slot_pins import has_pinned_ports
-from manager.state.volumes import describe_nodes, find_volume_placement, shared_volume_warnings
+from manager.state.volumes import describe_nodes, shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
 from manager.validation.traefik import traefik_label_warnings
@@ -34,22 +33,11 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
 
 
 def _docker_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
-    """Warn about the volumes that only Docker has, as on a former swarm. Only admins may learn what else runs on a host."""
-    container = spec.task_template.container_spec
-    if container is None or caller.current_caller().role != caller.ADMIN:
-        return
-    for name in dict.fromkeys(mount.source for mount in container.mounts if _is_stored_by_engine(mount)):
-        node_ids = [node.id for node in view.find(Node, "docker_volume", name)]
-        if node_ids and not view.size(Node, "volume", name) and not find_volume_placement(view, name):
-            yield (
-                f"WARNING: volume {name} starts empty, although Docker has a volume of that name on "
-                f"{describe_nodes(view, node_ids)}. To use Docker's data, follow docs/guides/from-docker.md"
-            )
-
-
-def _is_stored_by_engine(mount: Mount) -> bool:
-    driver = mount.volume_options.driver_config if mount.volume_options else None
-    return mount.type == "volume" and not (driver and "device" in (driver.options or ()))
+    for name in list_uncopied_volumes(view, spec):
+        yield (
+            f"WARNING: volume {name} starts empty, although Docker has a volume of that name on "
+            f"{describe_docker_volume_nodes(view, name)}. To use Docker's data, follow docs/guides/from-docker.md"
+        )
 
 
 def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:

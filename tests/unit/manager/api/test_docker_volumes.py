@@ -2,7 +2,11 @@
 
 from pathlib import Path
 
+import pytest
+from msgspec.structs import replace
+
 from common.model import Node, NodeDescription
+from manager.findings.advice import advice_findings
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.deploys import deploy
@@ -40,6 +44,24 @@ async def test_dockers_client_gets_the_warning(manager: Api) -> None:
     created = await manager.post("/services/create", {"Name": "shop_db", "TaskTemplate": {"ContainerSpec": container}})
 
     assert WARNING in str(created["Warnings"])
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+async def test_doctor_repeats_the_warning_that_docker_stack_deploy_hides(manager: Api, is_copied: bool) -> None:
+    await add_node(manager, ["shop_data"] if is_copied else [])
+    container = {"Image": "busybox", "Mounts": [{"Type": "volume", "Source": "shop_data", "Target": "/data"}]}
+    await manager.post("/services/create", {"Name": "shop_db", "TaskTemplate": {"ContainerSpec": container}})
+    service = await manager.get("/services/shop_db")
+    await manager.post(f"/services/shop_db/update?version={service['Version']['Index']}", service["Spec"])
+    assert "UncopiedVolumes" not in service
+
+    for docker_volumes, is_expected in ((["shop_data"], not is_copied), ([], False)):
+        node = manager.store.view().get(Node, "old")
+        assert node is not None
+        description = replace(node.description, volumes=["shop_data"], docker_volumes=docker_volumes)
+        await manager.store.commit([PutObject(replace(node, description=description))])
+        findings = advice_findings(manager.store.view(), uses_raft=False)
+        assert any("volume shop_data started empty" in finding.text for finding in findings) == is_expected
 
 
 async def test_copied_volume_causes_no_warning(manager: Api) -> None:
