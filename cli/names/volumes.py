@@ -9,6 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.services import MAX_SUGGESTIONS, local_project_name
+from common.compose.names import STACK_LABEL
 from common.project_paths import volume_key
 
 if TYPE_CHECKING:
@@ -55,3 +56,12 @@ def _is_on_node(client: DaemonClient, name: str) -> bool:
             raise
         return False
     return True
+
+
+def find_volume_stack(client: DaemonClient, name: str) -> str | None:
+    """Return the stack that created the volume, "" if none did, or None if the connected node does not have the volume."""
+    try:
+        labels: dict[str, str] = client.get(object_path("volumes", name)).get("Labels") or {}
+    except ApiError:
+        return None
+    return labels.get(STACK_LABEL, "")

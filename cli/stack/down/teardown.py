@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
-from cli.api.urls import object_path, stack_api_path
+from cli.api.urls import stack_api_path
 from cli.escape import escape_control_chars
 from cli.names.dependencies import find_dependents
 from cli.names.older_managers import is_older_manager_error
 from cli.names.services import Service, compose_service_name
-from cli.names.volumes import fetch_cluster_volumes
+from cli.names.volumes import fetch_cluster_volumes, find_volume_stack
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
 from cli.stack.commit.plan import print_plan_notes
@@ -268,14 +268,13 @@ def _wait_for_volume_removal(client: DaemonClient, stack: str, volume: str) -> s
     """Return why this node still has the volume after the timeout, or "". Nodes that are down remove it when they return."""
     deadline = client.clock.monotonic() + VOLUME_REMOVAL_TIMEOUT
     while True:
-        try:
-            labels = client.get(object_path("volumes", volume)).get("Labels") or {}
-        except ApiError:
+        creator = find_volume_stack(client, volume)
+        if creator is None:
             return ""
         if client.clock.monotonic() >= deadline:
             break
         client.clock.sleep(REMOVAL_POLL_INTERVAL)
 
-    if labels.get(STACK_LABEL) != stack:
+    if creator != stack:
         return f"kept, because the stack did not create it: to delete it, run `shoal volume rm --cluster {volume}`"
     return "will be removed when it is no longer in use"

@@ -11,7 +11,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.names.services import Service
-from cli.names.volumes import fetch_cluster_volumes
+from cli.names.volumes import fetch_cluster_volumes, find_volume_stack
 from common.compose.names import STACK_LABEL
 from common.specs.volume_names import matches_mount_source
 from common.volume_retention import (
@@ -52,7 +52,8 @@ def delete_volumes_by_name(client: DaemonClient, stack: str, removal: LimitedRem
     steps: list[Step] = []
     prune = f"shoal volume prune --filter label={STACK_LABEL}={stack}"
     notes = [f"keeping any anonymous volumes, because the managers run an older release: to delete them, run `{prune}`"]
-    owned = [name for name in removal.deleted if _find_volume_stack(client, name) == stack]
+    # Nodes do not check the stack in a deletion by name.
+    owned = [name for name in removal.deleted if find_volume_stack(client, name) == stack]
     for name in owned:
         try:
             client.delete(object_path("shoal/v1/cluster/volumes", name))
@@ -66,15 +67,6 @@ def delete_volumes_by_name(client: DaemonClient, stack: str, removal: LimitedRem
     if kept := [name for name in (*removal.kept, *removal.deleted) if name in existing and name not in owned]:
         notes.append(describe_kept_named_volumes(kept))
     return {"Name": stack, "Changed": bool(steps), "Steps": steps, "Notes": notes}
-
-
-def _find_volume_stack(client: DaemonClient, name: str) -> str | None:
-    """Return the stack that created the volume, if the connected node has it. Nodes do not check that in a deletion by name."""
-    try:
-        labels: dict[str, str] = client.get(object_path("volumes", name)).get("Labels") or {}
-    except ApiError:
-        return None
-    return labels.get(STACK_LABEL)
 
 
 def _list_users(volume: str, services: list[Service]) -> list[str]:

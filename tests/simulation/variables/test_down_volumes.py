@@ -81,6 +81,6 @@ def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
     monkeypatch.setattr(stack_removal.StackRemovalRequest, "scope", None)
     monkeypatch.setattr(volumes, "_remove_volume", remove_by_name)
     creators = {"shop_rows": "shop", "shop_socket": "blog"}
-    monkeypatch.setattr(unscoped_teardown, "_find_volume_stack", lambda client, name: creators[name])
+    monkeypatch.setattr(unscoped_teardown, "find_volume_stack", lambda client, name: creators[name])
     assert "volume rm --cluster shop_dumps shop_reports shop_socket" in laptop.shoal("down -v")
     assert requests == {"shop_rows"}
