@@ -23,6 +23,7 @@ from common.errors import NotFound
 from common.model import EPOCH, Config, Network, Node, Secret, Service, Task
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import wire
+from common.protocol.assignment_journal import merge_assignments
 from common.template.functions import DOCKER_FUNCTIONS
 from manager.api import events, watch
 from manager.metrics import MetricsEndpoint
@@ -36,7 +37,6 @@ from manager.store.unknown_fields import PreservedUnknownFields
 from manager.store.view import LiveStoreView
 from shoal import settings
 from tests.unit.formats.catalog import STORED
-from worker.agent import assignments
 from worker.images.distribution.credentials import RegistryCredentials, encode_auth_header
 
 _REPOSITORY = Path(__file__).parents[3]
@@ -105,7 +105,7 @@ def _list_removable_assignments() -> Iterator[str]:
     """Yields the keys of `Incremental.removed` on which a worker acts."""
     for field in fields(wire.Assignments):
         message = wire.Incremental(sequence=1, removed={field.encode_name: ["x"]})
-        if assignments._merge(wire.Assignments(**{field.name: {"x": None}}), message) == wire.Assignments():
+        if merge_assignments(wire.Assignments(**{field.name: {"x": None}}), message) == wire.Assignments():
             yield field.encode_name
 
 
