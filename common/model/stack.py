@@ -41,13 +41,15 @@ class ProjectOrigin(Spec, frozen=True, kw_only=True):
     """Records the client's project directory, and the compose and env files that it read, relative to that directory.
 
     `named` means that -f or COMPOSE_FILE chose the compose files. `env_files` has the space-separated names of the variables in each
-    env file, including those of services. Version 0.2.0 recorded neither.
+    env file, including those of services. Version 0.2.0 recorded neither. `checkout` is the ID of a CheckoutIdentity, which versions
+    before 0.6.0 did not record.
     """
 
     directory: str = ""
     files: list[str] = []
     named: bool = False
     env_files: dict[str, str] | None = None
+    checkout: str = ""
 
 
 class RevisionSource(Spec, omit_defaults=False, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ class OriginJson(TypedDict, total=False):
     Files: list[str]
     Named: bool
     EnvFiles: dict[str, str] | None
+    Checkout: str
 
 
 class PinnedImageJson(TypedDict, total=False):

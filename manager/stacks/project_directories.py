@@ -1,7 +1,8 @@
 """Separates projects that share a stack only because their directories have the same name.
 
 A stack remembers the directory from which each service was deployed. A client that named the stack after its directory leaves alone
-the services that came from another directory and are not in its own file. Clones of one repository count as one directory.
+the services that came from another directory and are not in its own file. Clones of one repository count as one directory, and so do
+the old and the new name of a renamed one.
 """
 
 from __future__ import annotations
@@ -24,13 +25,15 @@ MAX_ORIGIN_LENGTH = 16 << 10  # characters in the names of a project's directory
 
 
 def find_foreign_services(
-    view: StoreView, name: str, directory: str, own: Collection[str], project_id: str = ""
+    view: StoreView, name: str, directory: str, own: Collection[str], project_id: str = "", checkout: str = ""
 ) -> dict[str, str]:
     """Map the compose keys of the stack's services from other directories to those directories. Keys in `own` are omitted."""
     stack = find_stack(view, name)
     if stack is None:
         return {}
     clones = {directory, *(other for other, id in stack.project_ids.items() if id == project_id)}
+    if checkout and stack.origin and stack.origin.checkout == checkout:
+        clones.add(stack.origin.directory)
     existing = {service.spec.name for service in view.find(Service, "stack", name) if not service.pending_delete}
     return {
         key: origin
@@ -61,13 +64,16 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
     if len(deployment.project_id) > MAX_PROJECT_ID_LENGTH:
         raise InvalidArgument(f"the project ID is longer than {MAX_PROJECT_ID_LENGTH} characters")
     source = deployment.origin
-    if source and sum(len(name) for name in (source.directory, *source.files)) > MAX_ORIGIN_LENGTH:
+    if source and sum(len(name) for name in (source.directory, source.checkout, *source.files)) > MAX_ORIGIN_LENGTH:
         raise InvalidArgument(
             f"the names of the project's files are longer than {MAX_ORIGIN_LENGTH} characters in total"
         )
     if not deployment.keep_orphans:
         return prepared
-    foreign = find_foreign_services(view, name, deployment.directory, deployment.inactive, deployment.project_id)
+    checkout = source.checkout if source else ""
+    foreign = find_foreign_services(
+        view, name, deployment.directory, deployment.inactive, deployment.project_id, checkout
+    )
     kept = {key: origin for key, origin in foreign.items() if key not in deployment.project["services"]}
     notes = [describe_foreign_services(name, kept)] if kept else []
     if replaced := sorted(foreign.keys() - kept.keys()):

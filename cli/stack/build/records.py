@@ -7,7 +7,6 @@ The managers record the builds of deploys (manager/stacks/deployed_builds.py), w
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
@@ -23,6 +22,7 @@ from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.checkout.user import deploying_user
 from cli.stack.deployed.deployed_images import Image, find_release_time, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
+from common.fs.checkout_identity import CheckoutIdentity
 from common.fs.local_git import read_head_commit
 from common.text.image_reference import parse_reference
 
@@ -51,9 +51,10 @@ def record_builds(
 ) -> None:
     if not built or not _has_records(node, project):
         return
+    checkout = CheckoutIdentity(project.files.directory).id
     commit = _read_commit(project)
     for name, (image, digest) in built.items():
-        body = {"Checkout": _identify_checkout(project), "Inputs": inputs.create_record(name), "Commit": commit}
+        body = {"Checkout": checkout, "Inputs": inputs.create_record(name), "Commit": commit}
         try:
             node.client.post(stack_api_path(project.name, "images"), body, image=f"{image}@{digest}")
         except ApiError as error:
@@ -73,6 +74,7 @@ class BuildRecords:
     ) -> None:
         self._node = node
         self._project = project
+        self._identity = CheckoutIdentity(project.files.directory)
         self._inputs = inputs
         self._revisions = revisions
 
@@ -132,7 +134,7 @@ class BuildRecords:
         built_at = datetime.fromisoformat(build["At"])
         is_current = built_at > released_at if released_at else build["Digest"] == latest
 
-        if is_current and build["Checkout"] == _identify_checkout(self._project):
+        if is_current and self._identity.matches(build["Checkout"], deploying_user()):
             is_of_other_commit = skips_other_commits and build.get("Commit", "") not in ("", self._commit)
             if not (is_of_other_commit or build.get("IsOfOtherStack")) or self.is_image_named(name):
                 return True
@@ -161,7 +163,3 @@ def _read_commit(project: ComposeProject) -> str:
 
 def _has_records(node: DeployTargetNode, project: ComposeProject) -> bool:
     return bool(node.registry) and not project.is_followed and node.is_remote_for(project.compose)
-
-
-def _identify_checkout(project: ComposeProject) -> str:
-    return hashlib.sha256(ascii((deploying_user(), project.files.directory)).encode()).hexdigest()

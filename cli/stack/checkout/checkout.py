@@ -8,11 +8,12 @@ from typing import Any
 
 from cli.compose.find import ComposeProject
 from cli.stack.checkout.compose_files import ComposeSettings
-from cli.stack.checkout.files import VersionedFiles, find_checkout_id
+from cli.stack.checkout.files import VersionedFiles
 from cli.stack.checkout.git_status import read_checkout_source
 from cli.stack.checkout.repository import find_project_id
 from cli.stack.checkout.value_files import INTERPOLATION, ValueFile, ValueReads
 from common.compose.variables import COMMIT_VARIABLE, DOTENV
+from common.fs.checkout_identity import CheckoutIdentity
 
 # What chose the compose files, unless they have the default names.
 BY_COMMIT = "commit"  # COMPOSE_FILE in a committed .env
@@ -27,7 +28,7 @@ class Checkout:
 
     def __init__(self, project: ComposeProject) -> None:
         self.project = project
-        self.id = find_checkout_id(project.files.directory)
+        self.identity = CheckoutIdentity(project.files.directory)
         self.commit = project.compose.variables.layers.git.get(COMMIT_VARIABLE, "")
         self.files = VersionedFiles(project, self.commit)
         self.settings = ComposeSettings(project.compose)

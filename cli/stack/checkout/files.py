@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -20,19 +19,6 @@ _MAX_VERSIONS = 50  # of one file, in which an edit is searched
 
 def digest_text(text: str) -> str:
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:_DIGEST_LENGTH]
-
-
-def find_checkout_id(directory: str) -> str:
-    """Distinguish a clone from all others, including an earlier one at the same path. Without Git, only the path counts."""
-    root = find_work_tree(Path(directory).resolve())
-    if root is None:
-        return digest_text(directory)
-
-    created_at = 0
-    marker = root / ".git" / "description" if (root / ".git").is_dir() else root / ".git"
-    with suppress(OSError):  # Git writes this file only once, whereas a new clone can reuse an inode
-        created_at = marker.stat().st_mtime_ns
-    return digest_text(ascii((socket.gethostname(), directory, created_at)))
 
 
 class VersionedFile:

@@ -25,7 +25,7 @@ class Source(NamedTuple):
 
     - `digests`: those of its values, by the key of a Setting or the name of a variable. A value that it removes has "".
     - `edits`: the keys whose values were uncommitted, with the digests that they had in `commit`.
-    - `checkout`: see find_checkout_id().
+    - `checkout`: the ID of a CheckoutIdentity.
     """
 
     kind: str
@@ -75,7 +75,9 @@ def describe_sources(checkout: Checkout) -> dict[str, list[Source]]:
     sources: dict[str, dict[tuple[str, str], Source]] = {}
     for kind, file, digests, edits in (*_describe_compose_files(checkout), *_describe_values(checkout)):
         for setting, digest in digests.items():
-            empty = Source(kind, file.name, {}, {}, checkout.id, file.commit, file.is_tracked, checkout.chosen_by)
+            empty = Source(
+                kind, file.name, {}, {}, checkout.identity.id, file.commit, file.is_tracked, checkout.chosen_by
+            )
             source = sources.setdefault(setting.owner, {}).setdefault((kind, file.name), empty)
             source.digests[setting.key] = digest
             if setting in edits:
@@ -117,7 +119,9 @@ def read_former_edits(checkout: Checkout) -> dict[str, list[Source]]:
     edited = {}
     for owner in filter(former.get, _list_objects(compose.sections)):
         sources = map(Source.from_json, former[owner]["Sources"])
-        edited[owner] = [source for source in sources if source.edits and source.checkout != checkout.id]
+        edited[owner] = [
+            source for source in sources if source.edits and not checkout.identity.matches(source.checkout)
+        ]
     return edited
 
 

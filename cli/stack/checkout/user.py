@@ -1,7 +1,7 @@
 """Names the user who deploys."""
 
 import getpass
-from socket import gethostname
+import socket
 
 
 def deploying_user() -> str:
@@ -10,4 +10,4 @@ def deploying_user() -> str:
         name = getpass.getuser()
     except (KeyError, OSError, ImportError):
         name = "?"
-    return f"{name}@{gethostname()}"
+    return f"{name}@{socket.gethostname()}"

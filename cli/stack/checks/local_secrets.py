@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.checkout.secret_files import list_secret_files
 from cli.stack.checks.finding import Finding
 from cli.stack.deployed.stack import DeployedStack
@@ -18,8 +19,7 @@ def check_local_secrets(checkout: Checkout, stack: DeployedStack) -> list[Findin
     files = list_secret_files(project)
     if project.is_followed or not files:
         return []
-    origin = stack.summary.get("Origin")
-    if not origin or origin.get("Directory") == project.files.directory:
+    if not is_from_other_directory(stack.summary, project.files.directory):
         return []
 
     updated = {step.get("Key") for step in stack.planned_steps if _changes_content(step)}

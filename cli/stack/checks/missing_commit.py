@@ -13,9 +13,16 @@ from cli.stack.deployed.stack import DeployedStack
 def check_missing_commit(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     """Users can amend or leave the commits that they deployed themselves."""
     project = checkout.project
-    origin = stack.summary.get("Origin") or {}
-    is_own_deploy = origin.get("Directory") == project.files.directory and stack.summary.get("By") == deploying_user()
-    if is_own_deploy or project.is_followed:
+    if project.is_followed or _is_own_deploy(checkout, stack):
         return []
     warning = describe_missing_commit(project, checkout.commit, stack.summary.get("Source"))
     return [Finding(escape_control_chars(warning))] if warning else []
+
+
+def _is_own_deploy(checkout: Checkout, stack: DeployedStack) -> bool:
+    origin = stack.summary.get("Origin") or {}
+    author = stack.summary.get("By") or ""
+    user = deploying_user()
+    if checkout.identity.matches(origin.get("Checkout", "")):
+        return author.rpartition("@")[0] == user.rpartition("@")[0]  # the hostname may have changed
+    return origin.get("Directory") == checkout.project.files.directory and author == user

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.checkout.repository import has_commit
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.check import check_settings
@@ -33,7 +34,7 @@ def _is_other_clone(checkout: Checkout, deployed: StackSummaryJson) -> bool:
     """Return whether the last deploy read the same compose files in another checkout of this repository."""
     project = checkout.project
     origin = deployed.get("Origin")
-    if not origin or origin.get("Directory", "") == project.files.directory:
+    if not origin or not is_from_other_directory(deployed, project.files.directory):
         return False
     if deployed_id := deployed.get("ProjectIDs", {}).get(origin.get("Directory", "")):
         return bool(deployed_id == checkout.project_id)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from cli.compose.find import ProjectFiles
 from cli.escape import escape_control_chars
+from cli.stack.checkout.origin import list_own_directories
 from cli.stack.checks.finding import Finding, Severity
 
 if TYPE_CHECKING:
@@ -26,7 +27,10 @@ def find_other_files(
 
 def _describe_origin_change(deployed: StackSummaryJson, stack: str, files: ProjectFiles) -> str:
     origin = deployed.get("Origin")
-    if not origin or (last := ProjectFiles(origin.get("Directory", ""), tuple(origin.get("Files", ())))) == files:
+    if not origin:
+        return ""
+    last = ProjectFiles(origin.get("Directory", ""), tuple(origin.get("Files", ())))
+    if last.names == files.names and last.directory in list_own_directories(deployed, files.directory):
         return ""
     return f"Stack {stack} was last deployed from {last}, but this command uses {files}."
 
@@ -35,7 +39,8 @@ def _describe_takeover(
     deployed: StackSummaryJson, stack: str, directory: str, services: Iterable[str], verb: str
 ) -> str:
     origins: dict[str, str] = deployed.get("Directories") or {}
-    if not (affected := [key for key in services if origins.get(key, directory) != directory]):
+    own = list_own_directories(deployed, directory)
+    if not (affected := [key for key in services if origins.get(key, directory) not in own]):
         return ""
     return (
         f"This {verb} {', '.join(affected)} of stack {stack}, deployed from {origins[affected[0]]}. "

@@ -9,6 +9,7 @@ from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.escape import escape_control_chars
+from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.composefile.normalize import normalize_project
@@ -80,8 +81,8 @@ class PathPlanner:
                 check_not_on_nodes(source, [*map(escape_control_chars, nodes.get(source.location, ()))])
 
     def _check(self, request: dict[str, Any]) -> FileCheckJson:
-        origin = self._node.fetch_stack_summary(self._project.name).get("Origin")
-        if origin and origin.get("Directory") != self._project.files.directory:
+        deployed = self._node.fetch_stack_summary(self._project.name)
+        if is_from_other_directory(deployed, self._project.files.directory):
             request = {**request, "IsOtherDirectory": True}
         try:
             response: FileCheckJson = self._client.post_compressed(

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from cli.compose.find import ComposeProject
 from cli.escape import escape_control_chars
 from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.origin import list_own_directories
 from cli.stack.checkout.settings import Setting
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
@@ -81,7 +82,7 @@ def _is_kept_orphan(checkout: Checkout, summary: StackSummaryJson, service: str)
     """The managers keep the services of another project whose directory has the same name."""
     project = checkout.project
     directory = (summary.get("Directories") or {}).get(service, project.files.directory)
-    if not project.keep_orphans or directory == project.files.directory:
+    if not project.keep_orphans or directory in list_own_directories(summary, project.files.directory):
         return False
     return bool(summary.get("ProjectIDs", {}).get(directory) != checkout.project_id)
 

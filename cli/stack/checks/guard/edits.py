@@ -23,7 +23,7 @@ def find_lost_edits(checkout: Checkout, last: LastDeploy) -> Iterator[Unintended
         (owner, source)
         for owner, sources in last.sources.items()
         for source in sources
-        if source.edits and source.checkout != checkout.id
+        if source.edits and not checkout.identity.matches(source.checkout)
     ]
     if not foreign:
         return
@@ -91,7 +91,7 @@ class _ComposeEdits:
 
 
 def _loses_edited_value(checkout: Checkout, read: ValueRead, source: Source) -> bool:
-    if read.is_overridden or read.name not in source.edits or source.checkout == checkout.id:
+    if read.is_overridden or read.name not in source.edits or checkout.identity.matches(source.checkout):
         return False
     same_file = next((each for each in read.files if each.file.name == source.file), None)
     is_renamed = source.tracked and checkout.files.named(source.file).is_absent_from_commit

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from cli.compose.find import COMPOSE_FILE_NAMES
 from cli.stack.checkout.checkout import BY_USER, Checkout
 from cli.stack.checkout.files import digest_text
+from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.checkout.settings import Setting, SettingChanges
 from cli.stack.checkout.sources import (
     COMPOSE,
@@ -43,7 +44,7 @@ class LastDeploy:
 
         origin = summary.get("Origin") or {}
         self.directory: str = origin.get("Directory", "")
-        self.is_other_directory = bool(origin) and self.directory != self._project.files.directory
+        self.is_other_directory = is_from_other_directory(summary, self._project.files.directory)
 
         files = [name.replace("\\", "/") for name in origin.get("Files", ())]
         # 0.2.0 recorded only the list of files.
@@ -77,6 +78,12 @@ class LastDeploy:
         notes = (revision.get("Note", "") for revision in self._revisions)
         return bool(self._followed_commit) or any(note.startswith("commit ") for note in notes)
 
+    def is_own(self, source: Source) -> bool:
+        """Return whether this checkout deployed a compose file. Without Git, a job can unpack the project anew each time."""
+        identity = self._checkout.identity
+        has_git = identity.has_repository or source.tracked or source.edits
+        return identity.matches(source.checkout) or not (has_git or self.is_other_directory)
+
     def find_compose_sources(self) -> Iterator[tuple[str, list[Source]]]:
         """Yield each object with its compose files. Without a record, any of the stack's files may have supplied any setting."""
         for owner, sources in self.sources.items():
@@ -97,7 +104,7 @@ class LastDeploy:
             name,
             digests={"": ""},
             edits={},
-            checkout="" if self.is_other_directory else self._checkout.id,
+            checkout="" if self.is_other_directory else self._checkout.identity.id,
             tracked=was_followed or self._checkout.files.named(name).read_version(commit) is not None,
             chosen_by=BY_USER if self._were_named else "",
         )

@@ -48,7 +48,7 @@ def _is_withdrawn(checkout: Checkout, last: LastDeploy, source: Source) -> bool:
     """Return whether a file with a default name was removed where it was deployed: by the user, or by a commit."""
     if source.chosen_by or checkout.project.files_source == "--path":
         return False
-    return source.checkout == checkout.id or (not last.is_other_directory and _is_dropped_by_commit(checkout, source))
+    return last.is_own(source) or (not last.is_other_directory and _is_dropped_by_commit(checkout, source))
 
 
 def _is_dropped_by_commit(checkout: Checkout, source: Source) -> bool:
@@ -93,7 +93,7 @@ def _find_added_files(checkout: Checkout, last: LastDeploy) -> Iterator[Versione
 
 def _find_overridden_settings(checkout: Checkout, last: LastDeploy, file: VersionedFile, base: Source) -> list[Setting]:
     """`base` is the last deploy's first file. A file that COMPOSE_FILE lists is allowed to add settings."""
-    is_own_edit = base.checkout == checkout.id and not base.chosen_by and (checkout.chosen_by or not file.is_tracked)
+    is_own_edit = last.is_own(base) and not base.chosen_by and (checkout.chosen_by or not file.is_tracked)
     is_renamed = file.is_tracked and any(
         checkout.files.named(name).is_absent_from_commit for name in last.compose_files[1:]
     )
