@@ -13,12 +13,16 @@ def is_interactive() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty()
 
 
-def ask_yes_or_no(question: str) -> bool:
+def ask(question: str) -> str:
+    """Return the answer in lowercase, or "" at the end of the input."""
     try:
-        answer = input(f"{question} [y/N] ")
+        return input(f"{question} ").strip().lower()
     except EOFError:
-        return False
-    return answer.strip().lower() in ("y", "yes")
+        return ""
+
+
+def ask_yes_or_no(question: str) -> bool:
+    return ask(f"{question} [y/N]") in ("y", "yes")
 
 
 def confirm(force: bool, warning: str, declined: str = "Nothing was removed.") -> None:

@@ -2,31 +2,37 @@
 
 `up`, `plan`, `watch`, `compose run`, `compose create`, `stack deploy` and followed commits differ only in their checks, their image
 plan and their commit options. Watching the result is left to the command.
+
+A commit names the revision that was checked. If another deploy has replaced it, the checks run again, but the builds do not.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from cli.api.errors import CliError
+from cli.api.errors import ApiError, CliError
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import ComposeProject
 from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.directory_record import record_directory
+from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.registry import CHECKS, Check
 from cli.stack.commit.commit import CommitOptions, commit_deployment
-from cli.stack.commit.moved_tags import deploy_confirming_moved_tags
+from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
 from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment, with_notes
 from cli.stack.confirm.confirmation import Confirmation, list_notes, report_preview
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack, Forecast
+from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
+
+# An attempt fails only if another deploy succeeds, so this many deploys of one stack can overlap.
+MAX_COMMIT_ATTEMPTS = 50
 
 
 class Deploy:
@@ -71,7 +77,8 @@ class Deploy:
         """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have stopped it."""
         findings = self.check()
         self.confirmation.raise_if_stopped(findings)
-        self.confirmation.confirm([*findings, *find_more()])
+        findings = [*findings, *find_more()]
+        self.confirmation.confirm(findings, self._find_moved_tags(findings))
 
     def build_and_commit(self, fields: Mapping[str, Any] | None = None) -> Plan:
         """Call it after `confirm`. `fields` are added to the Deployment."""
@@ -82,13 +89,19 @@ class Deploy:
         has_waited = self._images.has_pending_builds or self.confirmation.has_asked
         images = self._images.build()
         if has_waited and self._stack.path_plan:
-            self.compare_files_again()
-        return self._commit(images, fields)
+            self._check_again()  # both the user and the services may have changed the project's files
 
-    def compare_files_again(self) -> None:
-        """Check the project's files as they are now, because both the user and the services can change them."""
-        self._stack = self._read_stack()
-        self.confirm()
+        for _ in range(MAX_COMMIT_ATTEMPTS - 1):
+            try:
+                return self._commit(images, fields)
+            except ApiError as error:
+                if error.code == ErrorCode.STALE_REVISION:
+                    self._check_again()
+                elif moved_tags := read_moved_tags(error):
+                    self.confirmation.confirm([], moved_tags)
+                else:
+                    raise
+        return self._commit(images, fields)
 
     def preview(self, *, resolves_images: bool = True) -> Plan:
         """Check, and return the plan without building or changing anything."""
@@ -106,10 +119,37 @@ class Deploy:
         forecast = Forecast(lambda: self._request_dry_run()["Steps"], self._images.describe_unfetched)
         return DeployedStack(self._node, self._checkout.project, forecast)
 
+    def _check_again(self) -> None:
+        """Read the stack again, and confirm the findings that are new."""
+        client = self._node.client
+        self._checkout = self._checkout.with_deployed_records(fetch_stored_variables(client, self._stack.name))
+        self._node = DeployTargetNode(client)
+        self._stack = self._read_stack()
+        self.confirmation.confirm(self.check())
+
+    def _find_moved_tags(self, findings: list[Finding]) -> list[str]:
+        """A dry run resolves the tags. If neither a question nor a build precedes it, the commit does that instead."""
+        if not self._asks_about_tags or self._stack.sent_project is None:
+            return []
+        if not (self.confirmation.would_ask(findings) or self._images.has_pending_builds):
+            return []
+        try:
+            self._send_dry_run(with_tag_choice(self._encode(ProjectImages(self._images.predict())), None))
+        except CliError as error:
+            return read_moved_tags(error)  # a later step reports any other error
+        return []
+
+    @property
+    def _asks_about_tags(self) -> bool:
+        return self._options.asks_about_tags and self.confirmation.can_ask
+
     def _request_dry_run(self, *, resolves_images: bool = True) -> Plan:
         body = self._encode(ProjectImages(self._images.predict()))
         if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
             body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
+        return self._send_dry_run(body)
+
+    def _send_dry_run(self, body: DeploymentBody) -> Plan:
         project = self._checkout.project
         exit_code = self._options.exit_code
         return send_deployment(self._node, project, body, self._stack.path_plan, dry_run=True, exit_code=exit_code)
@@ -117,9 +157,11 @@ class Deploy:
     def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
         self._record_directory()
         body = {**self._encode(images), **fields}
-        commit = partial(commit_deployment, self._node, self._stack, options=self._options)
-        can_ask = self._options.asks_about_tags and self.confirmation.can_ask
-        plan = deploy_confirming_moved_tags(commit, body) if can_ask else commit(body)
+        if self._options.one_off is None:
+            body["CheckedRevisions"] = self._stack.revision_ids
+        if self._asks_about_tags:
+            body = with_tag_choice(body, self.confirmation.follows_moved_tags)
+        plan = commit_deployment(self._node, self._stack, body, self._options)
         return with_notes(plan, list_notes(self._findings))
 
     def _encode(self, images: ProjectImages) -> DeploymentBody:

@@ -85,6 +85,7 @@ class StoredVariables(NamedTuple):
     - `unused`: only filled in with `unused=1`.
     - `unstorable`: by env file, the server's variables that `up --import` skips. Only the client fills it in.
     - `empty_files`: the env files that were imported without variables. It is None while a manager runs a version before 0.6.0.
+    - `revision_id`: identifies the revision that `local_digests` and `deployed` describe. Managers before 0.6.0 send none.
     """
 
     values: Mapping[str, str] = {}
@@ -97,6 +98,7 @@ class StoredVariables(NamedTuple):
     former: Mapping[str, Mapping[str, Any]] = {}
     unstorable: Mapping[str, Mapping[str, str]] = {}
     empty_files: Sequence[str] | None = None
+    revision_id: str | None = None
 
     @classmethod
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:
@@ -111,6 +113,7 @@ class StoredVariables(NamedTuple):
             shared_with=body.get("SharedWith"),
             references=body.get("References"),
             empty_files=body.get("EmptyFiles"),
+            revision_id=body.get("RevisionID"),
             unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
         )
 
@@ -124,9 +127,19 @@ class StoredVariables(NamedTuple):
             "SharedWith": self.shared_with,
             "References": self.references,
             "EmptyFiles": self.empty_files,
+            "RevisionID": self.revision_id,
             "Unused": self.unused.keys,
             "EnvFiles": self.unused.files,
         }
+
+    def with_records_of(self, newer: StoredVariables) -> StoredVariables:
+        """Return these values, with the description of the deployed revision from `newer`."""
+        return self._replace(
+            local_digests=newer.local_digests,
+            deployed=newer.deployed,
+            former=newer.former,
+            revision_id=newer.revision_id,
+        )
 
     def has_empty_file(self, file: str) -> bool:
         return file in (self.empty_files or ())

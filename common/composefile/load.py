@@ -98,6 +98,12 @@ class MergedComposeFiles:
         clone.unselected_services = self["services"].keys() - set(names)
         return clone
 
+    def with_variables(self, variables: ProjectVariables) -> MergedComposeFiles:
+        """The values must be the same, because nothing is interpolated again."""
+        clone = copy(self)
+        clone.variables = variables
+        return clone
+
     def with_sections(self, **sections: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         clone = copy(self)
         clone.sections = {**self.sections, **sections}

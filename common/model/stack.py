@@ -141,6 +141,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `compose_projects`: what the daemon found on the nodes. `built_services` lists those whose images an import does not keep.
     - `other_projects`: the services of Docker's projects by name, if none has the stack's name.
     - `accepted_differences`: the texts of the ImportDifferences that the user has accepted.
+    - `checked_revisions`: the revision IDs in the responses that the client has checked, or "" for no stack. Each must be current.
     """
 
     project: Project = {}
@@ -177,6 +178,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     other_projects: dict[str, list[str]] = {}
     accepted_differences: list[str] = []
     image_volumes: dict[str, list[str]] = {}
+    checked_revisions: list[str] = []
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

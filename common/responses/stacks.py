@@ -107,6 +107,7 @@ class StackSummaryJson(StackOriginsJson, total=False):
     Name: str
     Services: int
     Revision: int
+    RevisionID: str
     By: str
     At: Timestamp
     Source: SourceJson | None

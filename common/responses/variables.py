@@ -28,4 +28,5 @@ class StoredVariablesJson(TypedDict):
     References: NotRequired[Mapping[str, Collection[str]] | None]
     Unused: NotRequired[Sequence[str]]
     EmptyFiles: NotRequired[Sequence[str] | None]
+    RevisionID: NotRequired[str | None]
     EnvFiles: NotRequired[Mapping[str, bool]]

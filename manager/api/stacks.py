@@ -36,7 +36,7 @@ from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing, session_heartbeat_timing
-from manager.stacks.apply_variables import check_variables_unchanged, plan_apply_variables
+from manager.stacks.apply_variables import plan_apply_variables
 from manager.stacks.builds import describe_sync_failure
 from manager.stacks.capacity import add_capacity_errors_to_plan
 from manager.stacks.compose_import.planning import (
@@ -77,6 +77,7 @@ from manager.stacks.rollback_variables import RollbackVariables
 from manager.stacks.services import VolumeMismatch
 from manager.stacks.serving import describe_serving
 from manager.stacks.side_effects import with_side_effects
+from manager.stacks.stale_deploy import check_deploy_is_current, identify_revision
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variable_scope import record_shared_scope
@@ -136,7 +137,11 @@ class StacksApi(Endpoints):
             "Origin": optional_struct_json(stack.origin, OriginJson) if stack else None,
         }
         if http.query_bool(request, "summary"):
-            summary: StackSummaryJson = {**_stack_json(stack, name, services), **origins}
+            summary: StackSummaryJson = {
+                **_stack_json(stack, name, services),
+                **origins,
+                "RevisionID": identify_revision(stack),
+            }
             return http.json_response(summary)
         with_projects = http.query_bool(request, "projects", default=True)
         serving = describe_serving(view, stack) if stack else []
@@ -171,14 +176,22 @@ class StacksApi(Endpoints):
         body = await http.read_json(request, Deployment)
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
+        is_import = body.import_choice == IMPORT_PROJECT
+        previews_import = is_import and http.query_bool(request, "dry-run")
+
+        def check_is_current(view: StoreView) -> None:
+            if not previews_import:  # the client stores the server's env files only afterward
+                check_deploy_is_current(view, name, body, self._context.vault)
+
+        if body.checked_revisions:  # the next checks would blame the project for a stale view of its paths
+            check_is_current(self._context.store.view())
         check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
         check_client_read_env_files(self._context.store.view(), name, body, self._context.vault)
         prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
         check_moves_respected(self._context.store.view(), name, body.project)
-        is_import = body.import_choice == IMPORT_PROJECT
-        previews_import = is_import and http.query_bool(request, "dry-run")
 
         def build(view: StoreView) -> PlannedDeploy:
+            check_is_current(view)
             if not is_import:
                 check_nothing_left_behind(view, prepared)
             if body.build_attempt:
@@ -188,8 +201,6 @@ class StacksApi(Endpoints):
             deployment = replace(
                 deployment, notes=[*deployment.notes, *unused, *describe_possible_projects(view, prepared)]
             )
-            if not previews_import:  # the client stores the server's env files only afterward
-                check_variables_unchanged(view, name, deployment, self._context.vault)
             if is_import:
                 return plan_import(
                     view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=previews_import

@@ -56,18 +56,6 @@ class _Reevaluated(NamedTuple):
     names: list[str]
 
 
-def check_variables_unchanged(view: StoreView, name: str, deployment: Deployment, vault: Vault) -> None:
-    """Raise Conflict if the client read other values than the stored ones. A slow build must not undo a password change."""
-    stored = read_stored_variables(view, name, vault)
-    for template in deployment.templates.values():
-        current = with_stored_values(template, stored)
-        if stale := find_differences(find_stored_values(template), find_stored_values(current)):
-            raise Conflict(
-                f"stored variables of stack {name} changed after the project was read ({summarize_names(sorted(stale))}): "
-                "run the command again"
-            )
-
-
 def find_unapplied_variables(view: StoreView, name: str, vault: Vault) -> set[str]:
     """Return the keys of the stored variables that a service uses with another value."""
     stack = find_stack(view, name)

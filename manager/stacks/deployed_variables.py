@@ -13,6 +13,7 @@ from common.model.stack import VariableTemplate
 from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.former_sources import find_former_sources
 from manager.stacks.revisions import find_stack, unseal_templates
+from manager.stacks.stale_deploy import identify_revision
 from manager.stacks.variable_scope import find_variable_scope, list_inherited_names
 from manager.stacks.variables import read_stored_variables, read_variable_set
 from manager.state.vault import Vault
@@ -41,6 +42,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         shared_with=[*scope.withheld] if scope.is_shared else None,
         references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
         empty_files=None if find_outdated_manager(view, EMPTY_ENV_FILES) else empty_files,
+        revision_id=identify_revision(stack),
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from copy import copy
 from functools import cached_property
 from typing import Any
 
@@ -12,7 +13,7 @@ from cli.stack.checkout.files import VersionedFiles
 from cli.stack.checkout.git_status import read_checkout_source
 from cli.stack.checkout.repository import find_project_id
 from cli.stack.checkout.value_files import INTERPOLATION, ValueFile, ValueReads
-from common.compose.variables import COMMIT_VARIABLE, DOTENV
+from common.compose.variables import COMMIT_VARIABLE, DOTENV, StoredVariables
 from common.fs.checkout_identity import CheckoutIdentity
 
 # What chose the compose files, unless they have the default names.
@@ -37,6 +38,14 @@ class Checkout:
         self.compose_files = [*map(self.files.at, project.compose.paths)]
         included = project.compose.files - {*map(os.path.realpath, project.compose.paths)}
         self.included_files = [*map(self.files.at, sorted(included))]
+
+    def with_deployed_records(self, newer: StoredVariables) -> Checkout:
+        """Return the same files and values, with the sources of a newer revision. The files may have changed since the build."""
+        compose = self.project.compose
+        variables = compose.variables._replace(stored=compose.variables.stored.with_records_of(newer))
+        clone = copy(self)
+        clone.project = self.project._replace(compose=compose.with_variables(variables))
+        return clone
 
     @cached_property
     def source(self) -> dict[str, Any] | None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from cli.api.errors import CliError
+from cli.api.errors import CliError, SilentExit
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
-from cli.escape import echo, escape_controls_keep_newlines
-from cli.show.prompt import confirm, is_interactive
+from cli.escape import echo, escape_control_chars, escape_controls_keep_newlines
+from cli.show.prompt import ask, ask_yes_or_no, confirm, is_interactive
 from cli.stack.checks.finding import Finding, Severity
 
 _WARNINGS = (Severity.WARNING, Severity.STOP)
+_QUESTIONS = (Severity.QUESTION, *_WARNINGS)
+_DECLINED = "Nothing was changed."
+_TAG_RISK = "A new image may convert the service's data, which a rollback does not undo."
 
 
 class Confirmation:
@@ -20,19 +23,28 @@ class Confirmation:
         self._yes = yes
         self._shown: set[Finding] = set()
         self.has_asked = False
+        self.follows_moved_tags: bool | None = None  # until the user has chosen
 
     @property
     def can_ask(self) -> bool:
         return not self._yes and is_interactive()
 
-    def confirm(self, findings: Sequence[Finding]) -> None:
-        """Raises SilentExit if the user declines, and CliError if the command has to stop."""
-        self.raise_if_stopped(findings)
+    def would_ask(self, findings: Sequence[Finding]) -> bool:
+        return self.can_ask and not self._shown.issuperset(_select(findings, *_QUESTIONS))
+
+    def confirm(self, findings: Sequence[Finding], moved_tags: Sequence[str] = ()) -> None:
+        """Pass `moved_tags` only if it `can_ask`. Raises SilentExit if the user declines, and CliError if the command has to stop."""
         if not self.can_ask:
             self.report(findings)
-        elif texts := self._take_new(_select(findings, Severity.QUESTION, *_WARNINGS)):
-            self.has_asked = True
-            confirm(False, "\n".join(texts), "Nothing was changed.")
+            return
+        self.raise_if_stopped(findings)
+
+        warning = "\n".join(self._take_new(_select(findings, *_QUESTIONS)))
+        if moved_tags:
+            self.follows_moved_tags = _ask_about_tags(warning, moved_tags)
+        elif warning:
+            confirm(False, warning, _DECLINED)
+        self.has_asked |= bool(warning or moved_tags)
 
     def raise_if_stopped(self, findings: Sequence[Finding]) -> None:
         if self._stops_script(findings) or _select(findings, Severity.ERROR):
@@ -55,6 +67,19 @@ class Confirmation:
         new = [finding for finding in dict.fromkeys(findings) if finding not in self._shown]
         self._shown.update(new)
         return [escape_controls_keep_newlines(finding.text) for finding in new]
+
+
+def _ask_about_tags(warning: str, moved_tags: Sequence[str]) -> bool:
+    """Return whether to use the new images. The same question confirms any `warning`."""
+    tags = "\n".join((*map(escape_control_chars, moved_tags), _TAG_RISK))
+    if not warning:
+        return ask_yes_or_no(f"{tags}\nUse the new image? Otherwise, the deploy continues with the current one.")
+
+    answer = ask(f"WARNING! {warning}\n{tags}\nContinue with the new image (y), or keep the current one (k)? [y/k/N]")
+    if answer not in ("y", "yes", "k", "keep"):
+        echo(_DECLINED, err=True)
+        raise SilentExit(1)
+    return answer in ("y", "yes")
 
 
 def report_preview(findings: Sequence[Finding]) -> None:

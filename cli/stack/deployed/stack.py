@@ -52,6 +52,14 @@ class DeployedStack:
         """The number of the current revision, or 0 if there is none."""
         return self.summary.get("Revision") or 0
 
+    @property
+    def revision_ids(self) -> list[str]:
+        """The revisions that this snapshot has seen: two if a deploy came between its requests, and none for an older manager."""
+        recorded = self._project.compose.variables.stored.revision_id
+        if recorded is None:
+            return []
+        return sorted({recorded, self.summary.get("RevisionID", "")})
+
     @cached_property
     def detail(self) -> StackDetailJson | None:
         if not self.summary:

@@ -32,7 +32,7 @@ class CheckoutSteps:
         """
         user = self._user
         user.do_heal()
-        _commit_project(user.directory, [*ENV_FILES.values(), *([SECRET_FILE] if laptop == "local" else [])])
+        commit_project(user.directory, [*ENV_FILES.values(), *([SECRET_FILE] if laptop == "local" else [])])
         if laptop == "none":
             user.do_up()
         else:
@@ -60,7 +60,7 @@ class CheckoutSteps:
         """Deploy an uncommitted edit. A fresh clone must stop until the edit is committed."""
         user = self._user
         user.do_heal()
-        _commit_project(user.directory, [])
+        commit_project(user.directory, [])
         user.do_edit(field, "next")
         user.do_up()
         before = self._specs()
@@ -69,7 +69,7 @@ class CheckoutSteps:
         is_refused = result.code and "uncommitted edit" in result.output
         require(is_refused and before == self._specs(), "clone-keeps-uncommitted-edit", result.output)
 
-        _git(user.directory, "commit", "-am", "Edit")
+        run_git(user.directory, "commit", "-am", "Edit")
         result = self._deploy_elsewhere("colleague", has_env_files=False)
         require(user.is_acceptable(result) and before == self._specs(), "committed-edit-deploys", result.output)
 
@@ -95,7 +95,7 @@ class CheckoutSteps:
             return self._user.push()
         with TemporaryDirectory(dir=self._user.directory.parent) as name:
             clone = Path(name)
-            _git(self._user.directory, "clone", "--template=", ".", name)
+            run_git(self._user.directory, "clone", "--template=", ".", name)
             if other == "clone":  # as a CI job would; a colleague lacks an untracked secret
                 (clone / SECRET_FILE).write_text(self._user.file.secret)
             if has_env_files:
@@ -126,15 +126,15 @@ class CheckoutSteps:
             require(named and before == after, "refusal-names-the-difference", result.output)
 
 
-def _git(directory: Path, *arguments: str) -> None:
+def run_git(directory: Path, *arguments: str) -> None:
     subprocess.run(["git", *arguments], cwd=directory, env=GIT_ENVIRONMENT, check=True, capture_output=True)
 
 
-def _commit_project(directory: Path, ignored: list[str]) -> None:
+def commit_project(directory: Path, ignored: list[str]) -> None:
     (directory / ".gitignore").write_text("\n".join(ignored))
-    _git(directory, "init", "--template=")
-    _git(directory, "add", ".")
-    _git(directory, "commit", "-m", "Release")
+    run_git(directory, "init", "--template=")
+    run_git(directory, "add", ".")
+    run_git(directory, "commit", "-m", "Release")
 
 
 def _write_env_files(directory: Path, value: str) -> None:

@@ -136,6 +136,7 @@ class _Generator:
         self._upgrades = is_virtual and seed % 11 in (2, 9)
         self._uses_editor = is_virtual and seed % 13 in (8, 11)
         self._watches = is_virtual and seed % 13 in (4, 9)
+        self._overlaps = is_virtual and (self._builds or seed % 23 < 6)
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -172,6 +173,8 @@ class _Generator:
             steps.append(f"dashboard-edit {self._choose(1, 2, 3)}")
         if self._watches:
             steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
+        if self._overlaps:
+            steps.append(f"overlap {self._choose('commit', 'edit')}")
         return [*steps, "heal", "down"]
 
     def _list_omitted_actions(self) -> list[str]:

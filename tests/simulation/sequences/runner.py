@@ -14,6 +14,7 @@ from tests.simulation.sequences.direct_steps import DirectSteps
 from tests.simulation.sequences.editor_steps import EditorSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
@@ -30,6 +31,7 @@ STEP_GROUPS = (
     BuildSteps,
     EditorSteps,
     ImportSteps,
+    OverlapSteps,
     ReferenceSteps,
     RotationSteps,
     WatchSteps,

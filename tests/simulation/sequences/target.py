@@ -10,6 +10,9 @@ from tests.simulation.sequences.project import Container
 
 COMMAND_TIMEOUT = 400  # seconds; more than the longest documented wait
 BACKUP_TARGET = "spare"
+DURING_BUILD = float(
+    "inf"
+)  # the time of a Disturbance at the first build, or else just before the commit; requires virtual time
 
 
 class Violation(Exception):

@@ -66,6 +66,7 @@ SEQUENCES = {
     "planned dependent restart": "edit depends restart; up; edit dbenv next; planned-up",
     "down with a finished job": "edit job yes; up; down",
     "uncommitted edits": "uncommitted env; uncommitted secret; rollback; heal",
+    "overlapping deploys": "edit build yes; overlap commit; edit build no; edit uploads path; overlap edit",
     "other checkouts": "checkouts local clone 1; checkouts imported colleague 2; checkouts imported followed 3",
     "project files while a migration is retried": f"edit job yes; edit uploads path; up; {FAILED_MIGRATION}; heal",
     "start while a dependency restarts": "up; stop migrate; crash db; start migrate",
@@ -292,6 +293,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "checkouts-agree",
         "other checkouts",
         ("cli.stack.pipeline.Deploy.confirm", lambda *_, **__: None),
+    ),
+    "stale revision is accepted": (
+        "overtaken-deploy-is-checked",
+        "overlapping deploys",
+        ("manager.api.stacks.check_deploy_is_current", lambda *_: None),
     ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",

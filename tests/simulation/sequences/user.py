@@ -36,12 +36,14 @@ class StackUser:
         self.checks = StackChecks(target, stack)
         (directory / "site").mkdir(parents=True)
 
-    def shoal(self, *arguments: str, disturbance: Disturbance | None = None, directory: Path | None = None) -> Result:
+    def save_files(self) -> None:
         if self._saved != self.file:
             for name, text in self.file.files().items():
                 (self.directory / name).write_text(text)
             self._saved = self.file
 
+    def shoal(self, *arguments: str, disturbance: Disturbance | None = None, directory: Path | None = None) -> Result:
+        self.save_files()
         if arguments[0] == "up":
             self._expect_deploy()
         scope = self._scope_of(arguments)

@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, closing, contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -24,11 +25,12 @@ from tests.simulation.sequences.desired_state import DesiredState, StateChange
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import STACKS, Container
 from tests.simulation.sequences.repositories import VirtualRepositories
-from tests.simulation.sequences.target import COMMAND_TIMEOUT, Disturbance, Outage, Result
+from tests.simulation.sequences.target import COMMAND_TIMEOUT, DURING_BUILD, Disturbance, Outage, Result
 from tests.simulation.sequences.world import NODES, World
 
 ENDPOINT = Endpoint("unix:///simulated", path="/simulated")
 MAX_OVERSLEEP = 8.0  # seconds; a slow client polls less often, which saves most of a run's time
+_BUILD_OR_COMMIT = re.compile(rb"POST (/build\b|/shoal/v1/cluster/stacks/[^/?]+ )")
 
 
 class _Killed(BaseException):
@@ -66,6 +68,12 @@ class _CommandClock:
             raise _Killed(-9)
         action()
 
+    def observe(self, request: bytes) -> None:
+        if self.disturbance and self.disturbance.after == DURING_BUILD and _BUILD_OR_COMMIT.match(request):
+            action = self.disturbance.action
+            self.disturbance = None
+            action()
+
 
 class _Socket:
     """Carries one request. The watch stream always reports a change, so that the client polls after each sleep."""
@@ -97,9 +105,10 @@ class _Socket:
 class _RequestRecorder:
     """Records the state around one command's requests. No control loop runs during a request, so each difference is its own."""
 
-    def __init__(self, world: World, daemon: SimulatedDaemon) -> None:
+    def __init__(self, world: World, daemon: SimulatedDaemon, clock: _CommandClock) -> None:
         self._world = world
         self._daemon = daemon
+        self._clock = clock
         self.changes: list[StateChange] = []
 
     def connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
@@ -108,6 +117,7 @@ class _RequestRecorder:
     def _respond(self, request: bytes) -> bytes:
         if request.startswith(b"GET"):
             return self._daemon.respond(request)
+        self._clock.observe(request)
         before = DesiredState(self._world.view)
         response = self._daemon.respond(request)
         self.changes.append(StateChange(before, DesiredState(self._world.view), is_request=True))
@@ -144,7 +154,7 @@ class VirtualCluster:
 
     def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result:
         clock = _CommandClock(self._world, self.wait, disturbance)
-        recorder = _RequestRecorder(self._world, self._daemon)
+        recorder = _RequestRecorder(self._world, self._daemon, clock)
         client = DaemonClient(ENDPOINT, connect=recorder.connect, clock=clock)
         before = DesiredState(self._world.view)
         output = io.StringIO()

@@ -74,7 +74,7 @@ def test_other_files_prompt_a_terminal_and_warn_a_script(
 
     def changes_stack(command: str) -> bool:
         _, _, err, requests = run(command, origin)
-        changed = any(line.startswith(("POST", "DELETE")) for line in requests)
+        changed = any(line.startswith(("POST", "DELETE")) and "dry-run" not in line for line in requests)
         assert ("WARNING: Stack shop was last deployed from" if changed else "Nothing was changed") in err
         return changed
 
