@@ -278,9 +278,13 @@ class StackUser:
             require(self._migration_tasks() <= migrations, "rollback-runs-no-migration", result.output)
         if number in self.checks.verified:
             require(self.is_acceptable(result), "rollback-succeeds", result.output)
-            if undoes_apply and self._web_replicas() == replicas != self.checks.verified[number].replicas:
-                return  # like `env apply`, its undo keeps a scaled count
-            self.check_deployed(self.checks.verified[number], "rollback-is-exact")
+            target = self.checks.verified[number]
+            if undoes_apply and self._web_replicas() == replicas != target.replicas:
+                # Like `env apply`, its undo keeps a scaled count, which the new revision does not contain.
+                self.check_deployed(target.edit("replicas", replicas), "rollback-is-exact")
+                self.checks.verified[added["Number"]] = target
+            else:
+                self.check_deployed(target, "rollback-is-exact")
 
     def _web_replicas(self) -> str:
         web = self.deployed().get("web")
