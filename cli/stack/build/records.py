@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.errors import ApiError
@@ -22,8 +21,8 @@ from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.checkout.user import deploying_user
 from cli.stack.deployed.deployed_images import Image, find_release_time, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
+from common.compose.variables import COMMIT_VARIABLE
 from common.fs.checkout_identity import CheckoutIdentity
-from common.fs.local_git import read_head_commit
 from common.text.image_reference import parse_reference
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ def record_builds(
     if not built or not _has_records(node, project):
         return
     checkout = CheckoutIdentity(project.files.directory).id
-    commit = _read_commit(project)
+    commit = _find_commit(project)
     for name, (image, digest) in built.items():
         body = {"Checkout": checkout, "Inputs": inputs.create_record(name), "Commit": commit}
         try:
@@ -77,6 +76,7 @@ class BuildRecords:
         self._identity = CheckoutIdentity(project.files.directory)
         self._inputs = inputs
         self._revisions = revisions
+        self._commit = _find_commit(project)
 
     def find(self, name: str, *, skips_other_commits: bool = False) -> ServiceBuilds | None:
         """Return None if builds are not recorded. The tag's newest image then counts as this checkout's, as in Compose."""
@@ -152,13 +152,9 @@ class BuildRecords:
     def _has_same_inputs(self, name: str, build: ImageBuildJson) -> bool:
         return bool(build["Inputs"]) and self._inputs.matches(name, build["Inputs"])
 
-    @cached_property
-    def _commit(self) -> str:
-        return _read_commit(self._project)
 
-
-def _read_commit(project: ComposeProject) -> str:
-    return read_head_commit(project.compose.directory)
+def _find_commit(project: ComposeProject) -> str:
+    return project.compose.variables.layers.git.get(COMMIT_VARIABLE, "")
 
 
 def _has_records(node: DeployTargetNode, project: ComposeProject) -> bool:
