@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Sequence
@@ -36,6 +37,7 @@ from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
 from common.composefile.bind_mounts import first_relative_bind_source
+from common.composefile.env_files import resolve_environment
 from common.notation.pairs import collect_environment
 from common.one_off import COPIES_FILES_LABEL
 
@@ -174,8 +176,9 @@ def _check_name_is_free(client: DaemonClient, name: str) -> None:
 def _with_overrides(project: ComposeProject, name: str, flags: _OneOffFlags, streams: AttachOptions) -> ComposeProject:
     """Return the project with only service `name` selected, and the command line applied to it."""
     service, where = dict(project.compose["services"][name]), f"services.{name}"
+    available = _find_passable_variables(project, name) if flags.env or flags.env_from_file else {}
     with as_usage_error():
-        variables = collect_environment(flags.env_from_file, flags.env)
+        variables = collect_environment(flags.env_from_file, flags.env, available)
         if flags.entrypoint is not None:
             service["entrypoint"] = shlex.split(flags.entrypoint)
             service.pop("command", None)
@@ -198,6 +201,13 @@ def _with_overrides(project: ComposeProject, name: str, flags: _OneOffFlags, str
         service = {key: value for key, value in service.items() if key not in ("depends_on", "links")}
     compose = project.compose.with_services({**project.compose["services"], name: service})
     return project._replace(compose=compose, only=[name])
+
+
+def _find_passable_variables(project: ComposeProject, name: str) -> dict[str, str]:
+    """Return the values for `-e NAME`. Unlike in Compose, only the shell replaces one of the service's own, which scripts rely on."""
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        own = resolve_environment(name, project.compose)
+    return {key: value for key, value in project.compose.env.items() if key not in own} | {**os.environ}
 
 
 def _effective_pull_policy(node: DeployTargetNode, policy: str) -> str:

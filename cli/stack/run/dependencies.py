@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from cli.compose.find import ComposeProject
+from cli.escape import echo, escape_control_chars
 from cli.names.actions import request_start
 from cli.names.services import Service
 from cli.stack.build.existing_images import ChosenImages, MissingImagePlan
@@ -13,6 +14,7 @@ from cli.stack.commit.plan import print_plan_notes
 from cli.stack.confirm.confirmation import Confirmation
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
+from cli.stack.run.outdated import describe_outdated_dependencies
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
 
@@ -44,6 +46,9 @@ class Dependencies:
         if self._deploy:
             print_plan_notes(self._deploy.build_and_commit())
         if self._kept:
+            built = self._images.chosen.images
+            for warning in describe_outdated_dependencies(self._node, self._project, self._kept, built):
+                echo(f"WARNING: {escape_control_chars(warning)}", err=True)
             request_start(self._node.client, [*self._kept.values()])
 
     def _select(self, chosen: ChosenImages) -> None:

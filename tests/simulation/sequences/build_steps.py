@@ -66,6 +66,7 @@ class BuildSteps:
         is_used = str(UNRELEASED) in json.dumps(self._target.get("/services"))
         is_unchanged = before == self._specs()
         require(user.is_acceptable(result) and is_unchanged and not is_used, "foreign-build-is-ignored", result.output)
+        require("your file" not in result.output, "deployed-dependencies-match", result.output)
         self._target.wait(45)
 
     def _build_branch(self) -> None:
