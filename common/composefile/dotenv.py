@@ -15,6 +15,7 @@ from common.composefile.interpolate import (
     ignore_unset_variable,
     interpolate,
     referenced_variables,
+    required_variables,
 )
 from common.errors import InvalidArgument
 from common.fs.textfiles import read_text
@@ -103,6 +104,17 @@ def find_dotenv_references(text: str, overridden: Collection[str] = ()) -> set[s
         if token["name"] and token["name"] not in overridden:
             names |= _read_entry(token, "").referenced_names
     return names
+
+
+def find_required_inputs(text: str) -> dict[str, set[str]]:
+    """Return, for each variable, the names from outside the file that its value needs because they have no default."""
+    inputs: dict[str, set[str]] = {}
+    for token in _TOKEN.finditer(text):
+        if token["name"]:
+            entry = _read_entry(token, "")
+            names = {entry.name} if entry.text is None else required_variables(entry.text)
+            inputs[entry.name] = {each for name in names for each in inputs.get(name, {name})}
+    return inputs
 
 
 def _explain_error(line: str) -> str:

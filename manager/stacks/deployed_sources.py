@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from common.compose.variables import LOCAL_ONLY_VARIABLES, variable_key
+from common.compose.variables import COMMIT_VARIABLE, LOCAL_ONLY_VARIABLES, variable_key
 from common.model.stack import VariableTemplate
 
 
@@ -15,6 +15,7 @@ def describe_sources(template: VariableTemplate) -> dict[str, Any]:
 
     - `Sources`: the files that the client recorded.
     - `Stored`: the variables that have their stored value, which `env apply` or a rollback may have supplied since.
+    - `Supplied`: the variables with a value that neither the cluster nor .env had, so it came from the shell or an --env-file.
     - `Unstorable`: by env file, the variables that a service got from it and that an import skips.
     """
     stored = [name for name, value in template.stored.items() if template.values.get(name) == value]
@@ -23,4 +24,18 @@ def describe_sources(template: VariableTemplate) -> dict[str, Any]:
         stored += [variable_key(file.name, name) for name in file.stored]
         local = file.local or {}
         unstorable[file.name] = {name: local[name] for name in LOCAL_ONLY_VARIABLES if name in local}
-    return {"Sources": msgspec.to_builtins(template.sources), "Stored": stored, "Unstorable": unstorable}
+    return {
+        "Sources": msgspec.to_builtins(template.sources),
+        "Stored": stored,
+        "Supplied": _list_supplied_names(template),
+        "Unstorable": unstorable,
+    }
+
+
+def _list_supplied_names(template: VariableTemplate) -> list[str]:
+    return [
+        name
+        for name, value in template.values.items()
+        if value not in (None, "", template.stored.get(name), template.defaults.get(name))
+        and name not in (COMMIT_VARIABLE, *LOCAL_ONLY_VARIABLES)
+    ]

@@ -12,10 +12,10 @@ from cli.stack.checkout.files import VersionedFile, VersionedFiles, digest_text
 from cli.stack.checkout.secret_files import list_secret_files
 from cli.stack.checkout.settings import Setting
 from common.compose.values import as_key_value_map
-from common.composefile.dotenv import find_dotenv_references, parse_dotenv
+from common.composefile.dotenv import find_dotenv_references, find_required_inputs, parse_dotenv
 from common.composefile.env_files import find_env_files
 from common.composefile.reader import ProjectFileReader
-from common.composefile.variable_uses import find_variable_uses
+from common.composefile.variable_uses import VariableUse, find_variable_uses
 from common.errors import InvalidArgument
 from common.fs.textfiles import decode_text
 
@@ -105,12 +105,26 @@ class ValueReads:
         self._opened: dict[tuple[str, str], ValueFile] = {}
 
     def find_interpolations(self) -> Iterator[ValueRead]:
+        for use in find_variable_uses(self._compose):
+            yield from (self._look_up(use, name) for name in sorted(use.names))
+
+    def find_required_interpolations(self) -> Iterator[ValueRead]:
+        """Yield the references without a default, including those in the lines of env files that a setting uses."""
+        variables = self._compose.variables
+        inputs: dict[str, set[str]] = {}
+        for path in variables.files:
+            inputs |= find_required_inputs(self._compose.reader.read_text(path))
+
+        for use in find_variable_uses(self._compose):
+            from_files = (name for name in use.names if variables.layers.source_of(name) not in ("cluster", "shell"))
+            names = {*use.required}.union(*(inputs.get(name, ()) for name in from_files))
+            yield from (self._look_up(use, name) for name in sorted(names))
+
+    def _look_up(self, use: VariableUse, name: str) -> ValueRead:
         variables = self._compose.variables
         files = [self._open(INTERPOLATION, path) for path in (*variables.included, *variables.files)]
-        for use in find_variable_uses(self._compose):
-            for name in sorted(use.names):
-                read = ValueRead(INTERPOLATION, Setting.from_path(use.path), name, files)
-                yield read._replace(is_overridden=self._is_overridden(read))
+        read = ValueRead(INTERPOLATION, Setting.from_path(use.path), name, files)
+        return read._replace(is_overridden=self._is_overridden(read))
 
     def _is_overridden(self, read: ValueRead) -> bool:
         """An empty shell variable does not count, because that is how CI systems pass a secret that does not exist."""

@@ -76,9 +76,19 @@ ACTIONS = {
     "import": 0.3,
     "rotate": 0.6,
     "rotate-reference": 0.4,
+    "follow-shell-value": 0.3,
 }
-VIRTUAL_ACTIONS = ("maintenance", "partition", "change-release", "replace-node", "prune", "import")
+VIRTUAL_ACTIONS = (
+    "maintenance",
+    "partition",
+    "change-release",
+    "replace-node",
+    "prune",
+    "import",
+    "follow-shell-value",
+)
 NEWER_ACTIONS = (
+    "follow-shell-value",
     "rotate-reference",
     "maintenance",
     "emergency",
@@ -226,6 +236,7 @@ class _Generator:
             "rotate-reference": [
                 f"rotate-reference {self._choose('apply', 'up', 'down')} {self._random.randrange(1000)}"
             ],
+            "follow-shell-value": [f"follow-shell-value {self._random.randrange(1000)}"],
             "import": ["down-volumes", *self._import(), self._up()],
             "join-volumes": ["edit storage none", "edit uploads shared", "heal", "edit storage database", "planned-up"],
             "uncommitted": [f"uncommitted {self._choose('env', 'secret', 'config')}"],

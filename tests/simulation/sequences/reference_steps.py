@@ -1,4 +1,7 @@
-"""Checks that a rotated password reaches the imported value that is built from it."""
+"""Checks that a rotated password reaches the imported value that is built from it, and that a first commit keeps one from a shell."""
+
+import os
+from unittest.mock import patch
 
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import Target
@@ -7,6 +10,7 @@ from tests.simulation.sequences.user import StackUser
 
 class ReferenceSteps:
     def __init__(self, target: Target, user: StackUser) -> None:
+        self._target = target
         self._user = user
 
     def do_rotate_reference(self, how: str, value: str) -> None:
@@ -33,3 +37,26 @@ class ReferenceSteps:
 
         environment = user.deployed()["web"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
         require(f"STORED=url-new{value}" in environment, "rotation-reaches-references", environment)
+
+    def do_follow_shell_value(self, value: str) -> None:
+        """Deploy a new stack with a password from the shell. Its first followed commit must fail."""
+        user = self._user
+        user.do_heal()
+        user.do_down()
+        file = user.directory / "web.env"
+        file.write_text("WEB_KEY=${SHELL_KEY}")
+        with patch.dict(os.environ, SHELL_KEY=value):
+            user.do_up("--yes")
+        before = user.deployed()["web"]["Spec"]
+
+        url = self._target.push(user.file.stack, user.file.files() | {file.name: file.read_text()})
+        user.shoal("stack", "follow", "--every", "24h", url)
+        result = user.shoal("stack", "sync")
+        is_kept = before == user.deployed()["web"]["Spec"]
+        is_used = f"WEB_KEY={value}" in before["TaskTemplate"]["ContainerSpec"]["Env"]  # unless web.env is imported
+        if is_used:
+            require(is_kept and "SHELL_KEY" in result.output, "first-commit-keeps-shell-value", result.output)
+
+        file.unlink()
+        user.do_down()
+        user.do_up("--yes")

@@ -73,6 +73,7 @@ SEQUENCES = {
     "reboots of the only manager": "up; shutdown-manager 0 30; shutdown-manager 1 30; shutdown-manager 2 30",
     "shutdown during a drain's handover": "up; drain 2; wait 0.5; shutdown 1 1",
     "rotations through a reference": "rotate-reference apply 1; rotate-reference up 2; rotate-reference down 3",
+    "first commit after a value from the shell": "follow-shell-value 1; push",
     "variable after direct changes": "up; scale 3; service-update web env; variable apply 1; rollback; rollback-to 0",
     "variable after a new path was rolled back": "edit migrate none; up; edit uploads path; edit fault db-crash; up; variable apply 1",
     "rotations": "rotate failure 1; rotate success 2; rotate canary 3",

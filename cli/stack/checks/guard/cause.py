@@ -11,12 +11,14 @@ class Cause(NamedTuple):
     """Holds the lines before and after the affected settings.
 
     With `affects_stack`, it also stops a partial deploy of other services, whose files would replace the stack's ProjectOrigin.
+    With `is_note`, it neither stops a script nor asks.
     """
 
     reason: str
     remedy: str
     affects_stack: bool = False
     stops_script: bool = True
+    is_note: bool = False
 
 
 class UnintendedChange(NamedTuple):

@@ -19,6 +19,7 @@ from cli.stack.checks.guard.unrecorded_edits import find_unrecorded_edits
 from cli.stack.checks.guard.variables import (
     find_lost_environment,
     find_lost_interpolations,
+    find_lost_shell_values,
     find_replaced_stored_values,
 )
 from cli.stack.deployed.stack import DeployedStack
@@ -36,6 +37,7 @@ _CHECKS = (
     find_replaced_stored_values,
     find_lost_edits,
     find_unrecorded_edits,
+    find_lost_shell_values,
 )
 
 
@@ -96,5 +98,7 @@ def _describe_changes(cause: Cause, changes: Sequence[UnintendedChange]) -> Find
         *sorted(f"  {setting}" for setting in outermost),
         cause.remedy,
     ]
-    severity = Severity.STOP if cause.stops_script else Severity.WARNING
-    return Finding("\n".join(map(escape_control_chars, lines)), severity)
+    text = "\n".join(map(escape_control_chars, lines))
+    if cause.is_note:
+        return Finding(f"WARNING: {text}", Severity.NOTE, in_plan=True)
+    return Finding(text, Severity.STOP if cause.stops_script else Severity.WARNING)

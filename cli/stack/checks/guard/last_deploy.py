@@ -134,6 +134,11 @@ class LastDeploy:
         listed = (file for file in candidates if not self.has_variable_names or read.name in self._names.get(file, ()))
         return recorded | {file for file in listed if not self._was_stored(read.setting.owner, file, read)}
 
+    @cached_property
+    def supplied_names(self) -> set[str]:
+        """The variables whose values came from the shell or an --env-file. Managers before 0.6.0 report none."""
+        return {name for entry in self._stack.recorded_objects.values() for name in entry.get("Supplied", ())}
+
     def list_environment(self, service: str) -> list[str]:
         """Return the variables that have a value in the service, or that came from an edit before `shoal down`."""
         owner = f"services.{service}"

@@ -1,4 +1,4 @@
-"""Finds the variables that would lose the value of an env file, or their stored value."""
+"""Finds the variables that would lose the value of an env file or a shell, or their stored value."""
 
 from __future__ import annotations
 
@@ -39,6 +39,30 @@ def _loses_value(checkout: Checkout, last: LastDeploy, read: ValueRead, file: st
     if read.supplier and was_tracked and checkout.files.named(file).is_absent_from_commit:
         return False  # a commit has renamed the file
     return not last.changes.keeps(read.setting)
+
+
+def find_lost_shell_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
+    """Yield the references without a default that the last deploy's shell supplied. They stop only a stack's first followed commit."""
+    project = checkout.project
+    if not last.supplied_names:
+        return
+    for read in checkout.reads.find_required_interpolations():
+        is_supplied = read.is_overridden or project.compose.variables.layers.source_of(read.name) == "--env-file"
+        if is_supplied or not _came_from_shell(last, read) or _has_deployed_value(checkout, read):
+            continue
+        if not last.changes.keeps(read.setting):
+            cause = Cause(
+                "An earlier deploy took these variables from its shell, and this one drops their values:",
+                f"Store them with `shoal env set -p {project.name} NAME` or `shoal env import`.",
+                is_note=not project.is_followed or last.has_followed_commit,
+            )
+            yield UnintendedChange(cause, read.setting, read.name)
+
+
+def _came_from_shell(last: LastDeploy, read: ValueRead) -> bool:
+    if read.name not in last.supplied_names or last.find_value_sources(read):
+        return False
+    return last.find_supplying_files(read) <= {DOTENV}
 
 
 def find_lost_environment(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
