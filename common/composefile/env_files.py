@@ -67,7 +67,7 @@ def read_env_files(
         except (ValueError, InvalidArgument) as error:
             message = str(error)
             if compose.variables.stored.values and not os.path.exists(file.path):
-                message += f": restore it, or store it with `shoal env import --as {file.name} FILE`"
+                message += f": restore it, or store it with `shoal env import --as {file.name} -p {compose.name} FILE`"
             raise ComposeError(where, message, at=f"{where}.env_file") from None
         if file.is_imported:  # losing a variable that imports skip would restart the service
             stored = compose.variables.stored

@@ -110,7 +110,7 @@ def _compare_env_file(file: EnvFile, values: Mapping[str, str], compose: MergedC
         if names := _list_ignored_values(file, compose):
             yield f"{file.name} differs from the imported file in {names}: services get the imported one"
     elif file.name != DOTENV:
-        remedy = f"store the file with `shoal env import --as {file.name} FILE`"
+        remedy = f"store the file with `shoal env import --as {file.name} -p {compose.name} FILE`"
         if file.stored:
             yield f"{file.name} is missing, so the stored {', '.join(file.stored)} stand in for it: {remedy}"
         elif names := _list_contradictions(values, compose.variables.layers.stored):

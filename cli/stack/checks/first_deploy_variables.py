@@ -28,7 +28,9 @@ def check_defaulted_variables(checkout: Checkout, stack: DeployedStack) -> list[
         file, name = split_variable_key(key)
         if name in settings and _is_unset(compose, name) and _would_change(compose, settings[name], name, value):
             names_by_file[file].append(name)
-    return [Finding(_describe(file, names), Severity.STOP) for file, names in names_by_file.items()]
+    return [
+        Finding(_describe(checkout.project.name, file, names), Severity.STOP) for file, names in names_by_file.items()
+    ]
 
 
 def _index_settings(compose: MergedComposeFiles) -> dict[str, list[Any]]:
@@ -58,10 +60,10 @@ def _would_change(compose: MergedComposeFiles, settings: list[Any], name: str, v
         return True
 
 
-def _describe(file: str, names: list[str]) -> str:
+def _describe(stack: str, file: str, names: list[str]) -> str:
     references = ", ".join(f"${{{name}}}" for name in names)
     return (
         f"{references} would be empty or get a default, although the imported {file} has another value: "
         "an env_file sets no variables in compose files.\n"
-        f"Store the value for them too, as in `shoal env set .env:{names[0]}`."
+        f"Store the value for them too, as in `shoal env set .env:{names[0]} -p {stack}`."
     )

@@ -14,6 +14,7 @@ _WARNINGS = (Severity.WARNING, Severity.STOP)
 _QUESTIONS = (Severity.QUESTION, *_WARNINGS)
 _DECLINED = "Nothing was changed."
 _TAG_RISK = "A new image may convert the service's data, which a rollback does not undo."
+_ACCEPT_ADVICE = "Nothing was changed. If this is intended, run `shoal up --yes` with the same options."
 
 
 class Confirmation:
@@ -54,7 +55,7 @@ class Confirmation:
         """Print the warnings without asking. Raises CliError if the command has to stop."""
         texts = self._take_new(_select(findings, *_WARNINGS))
         if self._stops_script(findings):
-            raise CliError("\n".join([*texts, "Nothing was changed. If this is intended, run `shoal up --yes`."]))
+            raise CliError("\n".join([*texts, _ACCEPT_ADVICE]))
         for text in texts:
             _warn(text)
         if errors := _select(findings, Severity.ERROR):

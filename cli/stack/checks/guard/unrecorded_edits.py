@@ -13,7 +13,9 @@ from cli.stack.checks.guard.last_deploy import LastDeploy
 from common.compose.variables import digest_value, variable_key
 from common.composefile.env_files import read_env_files
 
-_REMEDY = "Run `shoal up` once in that checkout, which records its edits."
+_REMEDY = (
+    "Run `shoal up` once in that checkout, which records its edits. Then repeat this command to see how to keep them."
+)
 _LOST_VALUE = Cause("Another checkout deployed uncommitted changes, and had other values for:", _REMEDY)
 _POSSIBLE_EDIT = Cause("Another checkout deployed uncommitted changes, which may include:", _REMEDY, stops_script=False)
 

@@ -88,10 +88,20 @@ def _describe_lost_variable(checkout: Checkout, read: ValueRead, file: str) -> U
     restore = f"Pass `--env-file {quoted}`" if read.kind == INTERPOLATION and file != DOTENV else "Restore the file"
     cause = Cause(
         f"Without {file}, these variables would lose their deployed values:",
-        f"{restore}, or store its variables with `shoal env import -p {checkout.project.name} {quoted}`.",
+        f"{restore}, or {_advise_storing(checkout, read, file)}.",
         affects_stack=True,
     )
     return UnintendedChange(cause, read.setting, read.name)
+
+
+def _advise_storing(checkout: Checkout, read: ValueRead, file: str) -> str:
+    """An import of a service's `env_file` would set no variables in the compose files."""
+    project = checkout.project
+    if read.kind == INTERPOLATION and file != DOTENV:
+        env_files = (each for name in project.compose["services"] for each in find_env_files(name, project.compose))
+        if any(each.name == file for each in env_files):
+            return f"store each value with `shoal env set -p {project.name} {DOTENV}:NAME`"
+    return f"store its variables with `shoal env import -p {project.name} {shlex.quote(file)}`"
 
 
 def find_replaced_stored_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
