@@ -112,7 +112,7 @@ class SimulatedDaemon:
             web.get("/containers/{id}/json", _respond_with({"State": {}})),
             web.post("/shoal/v1/stacks/{name}/files", self._store_files),
             web.post("/shoal/v1/stacks/{name}/files/check", self._check_files),
-            web.get(FIND_DIRECTORIES_PATH, _respond_with({})),
+            web.get(FIND_DIRECTORIES_PATH, self._find_directories),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
             *SimulatedBuilder(self._world).routes(),
@@ -138,6 +138,9 @@ class SimulatedDaemon:
         directory = posixpath.join(CONTENT_NAME, body[USAGE_FIELD], "")
         is_written = any(row.startswith(directory) for row in volume.read_rows(volume.placement.primary))
         return http.json_response({"Usage": WRITTEN if is_written else TRACKED})
+
+    async def _find_directories(self, request: web.Request) -> web.Response:
+        return http.json_response({})
 
     async def _back_up(self, request: web.Request) -> web.Response:
         volume = self._world.volumes[(await request.json())["Volume"]]

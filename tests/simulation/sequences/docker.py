@@ -35,8 +35,11 @@ class SimulatedDocker:
     def start(self, project: Project, node: str) -> None:
         network = ComposeNetwork(name=f"{project.stack}_{project.network}", definition="{}")
         containers = [_describe_container(project, role, network.name) for role in project.names]
-        self._found = {project.stack: FoundComposeProject(node_id=node, containers=containers, networks=[network])}
-        self.rows = frozenset({f"{project.stack}-docker{self._world.new_id()}"})
+        self.add_project(project.stack, FoundComposeProject(node_id=node, containers=containers, networks=[network]))
+
+    def add_project(self, stack: str, found: FoundComposeProject) -> None:
+        self._found = {stack: found}
+        self.rows = frozenset({f"{stack}-docker{self._world.new_id()}"})
         self.is_running = True
 
     def remove(self) -> None:
@@ -72,6 +75,8 @@ class SimulatedDocker:
         return False
 
     def _work(self, record: ComposeImport) -> ImportReport:
+        if not record.volumes:  # the stack uses them in place
+            return ImportReport(is_done=True)
         name = record.volumes[0].name
         volume = self._world.volumes.setdefault(name, RowVolume(self._world, name))
         if record.state == SWITCHING:

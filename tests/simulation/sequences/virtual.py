@@ -139,6 +139,10 @@ class VirtualCluster:
     def world(self) -> World:
         return self._world
 
+    @property
+    def daemon(self) -> SimulatedDaemon:
+        return self._daemon
+
     def _connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
         return DaemonConnection(_Socket(self._daemon.respond), endpoint)
 
