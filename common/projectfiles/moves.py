@@ -145,7 +145,8 @@ class PathMoves:
         if owner := self._vacated.get(path):
             message = (
                 f"the volume of {display_path(path)} now belongs to {display_path(owner)}, but a service still mounts "
-                f"{display_path(path)}: change that mount to {display_path(owner)}, or to a new path"
+                f"{display_path(path)}: change that mount to {display_path(owner)}, or to a new path with the setting "
+                f"`{REPLACES}: {display_path(path)}`"
             )
             raise ComposeError(_setting_key(owner, MOVED_FROM), message)
         return choose_stored_path(path, self._histories)

@@ -18,6 +18,7 @@ from tests.simulation.advice.team import Team, compose
 
 OLD_VOLUME = '"shop_path.old"'
 NEW_VOLUME = '"shop_path.new"'
+MOVE = "x-shoal: {paths: {./new: {moved_from: ./old}}}"
 SITE = {"site/release": "1"}  # the simulated daemon reads this file of each upload
 NETWORK = ComposeNetwork(name="shop_default", definition="{}")
 INIT_SUBMODULES = "git submodule update"
@@ -35,6 +36,24 @@ def rename_path(team: Team) -> None:
 def mount_new_path_below_the_old_target(team: Team) -> None:
     team.deploy(mount("./old:/data"))
     team.origin.commit(mount("./new:/data/files"))
+
+
+def move_path_that_is_still_mounted(team: Team) -> None:
+    team.deploy(mount("./old:/data", "./old:/backup"))
+    team.origin.commit(mount("./new:/data", "./old:/backup", rest=MOVE))
+
+
+def mount_new_path(team: Team, text: str) -> None:
+    team.commit_replacement("./old:/", "./other:/")
+    team.commit_replacement("paths: {", f"paths: {{./other: {{{text}}}, ")
+
+
+def move_path_onto_an_earlier_volume(team: Team) -> None:
+    team.deploy(mount("./old:/data", "./new:/cache"))
+    team.origin.commit(mount("./old:/data"))
+    team.laptop.git("pull -q")
+    team.laptop.shoal(team.up)
+    team.origin.commit(mount("./new:/data", rest=MOVE))
 
 
 def rename_directory(team: Team) -> None:
@@ -209,6 +228,22 @@ DATA_STOPS = [
         mount_new_path_below_the_old_target,
         "would start without the data of",
         [Remedy("mount ./old as before", lambda team, _: team.commit(mount("./old:/data")), OLD_VOLUME), START_WITHOUT],
+    ),
+    Stop(
+        move_path_that_is_still_mounted,
+        "but a service still mounts",
+        [
+            Remedy("change that mount", lambda team, _: team.commit_replacement("./old:/", "./new:/"), OLD_VOLUME),
+            Remedy("replaces:", mount_new_path, OLD_VOLUME),
+        ],
+    ),
+    Stop(
+        move_path_onto_an_earlier_volume,
+        "already has a volume of its own",
+        [
+            Remedy("remove this setting", lambda team, _: team.commit_replacement(MOVE, ""), NEW_VOLUME),
+            Remedy("shoal volume rm", Team.run_here, OLD_VOLUME),
+        ],
     ),
     Stop(
         rename_directory,

@@ -1,10 +1,11 @@
 """Lists the stops that protect a stack's settings and variables."""
 
+import os
 import re
 from unittest.mock import patch
 
 from tests.simulation.advice.stop import Remedy, Stop, accept
-from tests.simulation.advice.team import SECRET, Team, compose
+from tests.simulation.advice.team import SECRET, Clone, Team, compose
 
 OVERRIDE = "compose.override.yaml"
 HOSTNAME = "shop.example.com"
@@ -91,6 +92,17 @@ def record_edits(team: Team, text: str) -> None:
     team.laptop.shoal(team.up)
     (command,) = re.findall(r"`(shoal env [^`]+ [^`]+)`", team.fail())
     team.run_there(command)
+
+
+def follow_repository_after_a_deploy_with_shell_values(team: Team) -> None:
+    def push(job: Clone) -> str:
+        return team.cluster.push("shop", {"compose.yaml": (job.directory / "compose.yaml").read_text()})
+
+    with patch.dict(os.environ, KEY=SECRET):
+        team.deploy(compose("user: '${KEY}'"))
+    team.laptop.shoal(f"stack follow -p shop {push(team.laptop)}")
+    team.steps.append(push)
+    team.up = "stack sync shop"
 
 
 def split_variable(team: Team) -> None:
@@ -218,6 +230,14 @@ SETTING_STOPS = [
         edit_dotenv_before_an_upgrade,
         "and had other values for",
         [keep_secret("shoal up", record_edits), ACCEPT_SAMPLE],
+    ),
+    Stop(
+        follow_repository_after_a_deploy_with_shell_values,
+        "took these variables from its shell",
+        [
+            keep_secret("shoal env set", Team.run_here),
+            Remedy("shoal up --yes", lambda team, text: team.run_here(f"{text} --wait -p shop"), lacks=SECRET),
+        ],
     ),
     Stop(
         split_variable,
