@@ -20,9 +20,9 @@ from cli.stack.checkout.directory_record import record_directory
 from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.registry import CHECKS, Check
-from cli.stack.commit.commit import CommitOptions, commit_deployment
+from cli.stack.commit.commit import CommitOptions, DeploymentSender
 from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
-from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment, with_notes
+from cli.stack.commit.request import with_notes
 from cli.stack.confirm.confirmation import Confirmation, list_notes, report_preview
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack, Forecast
@@ -111,12 +111,14 @@ class Deploy:
 
     def predict_plan(self, *, resolves_images: bool = True) -> Plan:
         """Return the plan with the notes of the last check."""
-        plan = self._request_dry_run(resolves_images=resolves_images)
+        plan = self._sender.preview(self._images.predict(), resolves_images=resolves_images)
         notes = [finding.text for finding in self._findings if finding.in_plan]
         return self._images.annotate(with_notes(plan, notes))
 
     def _read_stack(self) -> DeployedStack:
-        forecast = Forecast(lambda: self._request_dry_run()["Steps"], self._images.describe_unfetched)
+        forecast = Forecast(
+            lambda: self._sender.preview(self._images.predict())["Steps"], self._images.describe_unfetched
+        )
         return DeployedStack(self._node, self._checkout.project, forecast)
 
     def _check_again(self) -> None:
@@ -129,45 +131,25 @@ class Deploy:
 
     def _find_moved_tags(self, findings: list[Finding]) -> list[str]:
         """A dry run resolves the tags. If neither a question nor a build precedes it, the commit does that instead."""
-        if not self._asks_about_tags or self._stack.sent_project is None:
-            return []
-        if not (self.confirmation.would_ask(findings) or self._images.has_pending_builds):
-            return []
-        try:
-            self._send_dry_run(with_tag_choice(self._encode(ProjectImages(self._images.predict())), None))
-        except CliError as error:
-            return read_moved_tags(error)  # a later step reports any other error
+        if self._asks_about_tags and (self.confirmation.would_ask(findings) or self._images.has_pending_builds):
+            return self._sender.find_moved_tags(self._images.predict())
         return []
+
+    def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
+        self._record_directory()
+        body = {**self._sender.encode(images.built), "BuildInputs": images.build_inputs, **fields}
+        if self._asks_about_tags:
+            body = with_tag_choice(body, self.confirmation.follows_moved_tags)
+        return with_notes(self._sender.commit(body), list_notes(self._findings))
+
+    def _record_directory(self) -> None:
+        if self._stack.path_plan:
+            record_directory(self._checkout.project)
 
     @property
     def _asks_about_tags(self) -> bool:
         return self._options.asks_about_tags and self.confirmation.can_ask
 
-    def _request_dry_run(self, *, resolves_images: bool = True) -> Plan:
-        body = self._encode(ProjectImages(self._images.predict()))
-        if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
-            body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
-        return self._send_dry_run(body)
-
-    def _send_dry_run(self, body: DeploymentBody) -> Plan:
-        project = self._checkout.project
-        exit_code = self._options.exit_code
-        return send_deployment(self._node, project, body, self._stack.path_plan, dry_run=True, exit_code=exit_code)
-
-    def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
-        self._record_directory()
-        body = {**self._encode(images), **fields}
-        if self._options.one_off is None:
-            body["CheckedRevisions"] = self._stack.revision_ids
-        if self._asks_about_tags:
-            body = with_tag_choice(body, self.confirmation.follows_moved_tags)
-        plan = commit_deployment(self._node, self._stack, body, self._options)
-        return with_notes(plan, list_notes(self._findings))
-
-    def _encode(self, images: ProjectImages) -> DeploymentBody:
-        body = self._options.body or build_deployment(self._checkout, self._stack, images.built)
-        return {**body, "BuildInputs": images.build_inputs} if images.build_inputs else body
-
-    def _record_directory(self) -> None:
-        if self._stack.path_plan:
-            record_directory(self._checkout.project)
+    @property
+    def _sender(self) -> DeploymentSender:
+        return DeploymentSender(self._node, self._checkout, self._stack, self._options)

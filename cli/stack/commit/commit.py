@@ -1,15 +1,17 @@
-"""Commits a deployment, as the options of its command require."""
+"""Previews and commits a deployment, as the options of its command require."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.api.errors import CliError
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
 from cli.names.actions import request_start
-from cli.stack.commit.request import DeploymentBody, send_deployment
+from cli.stack.checkout.checkout import Checkout
+from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
+from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment
+from cli.stack.deployed.deployed_images import Image
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
 
@@ -33,26 +35,71 @@ class CommitOptions(NamedTuple):
     exit_code: int = EXIT_INVALID_COMPOSE
 
 
-def commit_deployment(
-    node: DeployTargetNode, stack: DeployedStack, body: DeploymentBody, options: CommitOptions
-) -> Plan:
-    """Send the deployment and return its plan. The services that --no-recreate keeps are only started."""
-    plan: Plan = {"Name": stack.name, "Changed": False, "Steps": [], "Notes": []}
-    if project := stack.sent_project:
-        send = partial(send_deployment, node, project, exit_code=options.exit_code, one_off=options.one_off)
-        if options.no_start:
-            body = {**body, "NoStart": True}
-            if not send(body, stack.path_plan, dry_run=True).get("NoStart"):
-                raise CliError("the cluster runs an older release, which would start the services: upgrade it first")
-        plan = send(body, stack.path_plan)
+class DeploymentSender:
+    """Sends a checkout's deployment against one snapshot of its stack. Its methods raise CliError."""
 
-    kept = [*stack.kept_services.values()]
-    for service in kept:
-        step: Step = {"Kind": "service", "Name": service["Spec"]["Name"], "Action": "keep"}
-        if service.get("Stopped") and not options.no_start:
-            step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
-            plan["Changed"] = True
-        plan["Steps"].append(step)
-    if kept and not options.no_start:
-        request_start(node.client, kept)
-    return plan
+    def __init__(
+        self, node: DeployTargetNode, checkout: Checkout, stack: DeployedStack, options: CommitOptions
+    ) -> None:
+        self._node = node
+        self._checkout = checkout
+        self._stack = stack
+        self._options = options
+
+    def encode(self, images: Mapping[str, Image]) -> DeploymentBody:
+        return self._options.body or build_deployment(self._checkout, self._stack, images)
+
+    def preview(self, images: Mapping[str, Image], *, resolves_images: bool = True) -> Plan:
+        body = self.encode(images)
+        if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
+            body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
+        return self._send(body, dry_run=True)
+
+    def find_moved_tags(self, images: Mapping[str, Image]) -> list[str]:
+        if self._stack.sent_project is None:
+            return []
+        try:
+            self._send(with_tag_choice(self.encode(images), None), dry_run=True)
+        except CliError as error:
+            return read_moved_tags(error)  # a later step reports any other error
+        return []
+
+    def commit(self, body: DeploymentBody) -> Plan:
+        """Send the deployment and return its plan. The services that --no-recreate keeps are only started."""
+        if self._options.one_off is None:
+            body = {**body, "CheckedRevisions": self._stack.revision_ids}
+
+        plan: Plan = {"Name": self._stack.name, "Changed": False, "Steps": [], "Notes": []}
+        if self._stack.sent_project:
+            plan = self._send_without_start(body) if self._options.no_start else self._send(body)
+        self._start_kept_services(plan)
+        return plan
+
+    def _send_without_start(self, body: DeploymentBody) -> Plan:
+        body = {**body, "NoStart": True}
+        if not self._send(body, dry_run=True).get("NoStart"):
+            raise CliError("the cluster runs an older release, which would start the services: upgrade it first")
+        return self._send(body)
+
+    def _send(self, body: DeploymentBody, *, dry_run: bool = False) -> Plan:
+        return send_deployment(
+            self._node,
+            self._checkout.project,
+            body,
+            self._stack.path_plan,
+            dry_run=dry_run,
+            exit_code=self._options.exit_code,
+            one_off=self._options.one_off,
+        )
+
+    def _start_kept_services(self, plan: Plan) -> None:
+        starts = not self._options.no_start
+        kept = [*self._stack.kept_services.values()]
+        for service in kept:
+            step: Step = {"Kind": "service", "Name": service["Spec"]["Name"], "Action": "keep"}
+            if starts and service.get("Stopped"):
+                step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
+                plan["Changed"] = True
+            plan["Steps"].append(step)
+        if starts and kept:
+            request_start(self._node.client, kept)

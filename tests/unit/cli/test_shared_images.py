@@ -97,7 +97,7 @@ def test_watch_rebuild_updates_selected_consumers(
     bodies: list[dict[str, Any]] = []
     monkeypatch.setattr(session, "DeployTargetNode", lambda _: NODE)
     monkeypatch.setattr(session, "DeploymentMonitor", lambda *_: None)
-    monkeypatch.setattr("cli.stack.pipeline.commit_deployment", lambda _, __, body, ___: bodies.append(body))
+    monkeypatch.setattr("cli.stack.pipeline.DeploymentSender.commit", lambda _, body: bodies.append(body))
     web = {"image": "app", "build": str(tmp_path), "develop": {"watch": [{"action": "rebuild", "path": str(tmp_path)}]}}
     with session.FileWatchSession(NODE.client, make_project(web, "app", only), quiet=True) as develop:
         develop._rebuild(["web"])
