@@ -5,14 +5,24 @@ from __future__ import annotations
 import io
 import sys
 from contextlib import redirect_stderr
+from typing import TYPE_CHECKING
 
+from cli.api.client import DaemonClient
 from cli.compose.find import ComposeProject, ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
-from cli.stack.checkout.server_env import ServerEnvFiles
 from cli.stack.checkout.variables import fetch_stored_variables, warn_about_env_files
 from cli.stack.confirm.announce import announce_target
 from common.fs.local_git import describe_unreadable_repository
+
+if TYPE_CHECKING:
+    from cli.stack.checkout.server_env import ServerEnvFiles
+
+
+def open_server_env(client: DaemonClient, loader: ProjectLoader) -> ServerEnvFiles:
+    from cli.stack.checkout.server_env import ServerEnvFiles  # only an import needs it
+
+    return ServerEnvFiles(client, loader)
 
 
 def load_and_announce_project(

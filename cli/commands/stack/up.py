@@ -23,7 +23,6 @@ from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.build.flags import BuildFlags
 from cli.stack.build.prepare import plan_images
-from cli.stack.checkout.server_env import ServerEnvFiles
 from cli.stack.checkout.variables import find_variable_sources
 from cli.stack.checks.finding import Finding
 from cli.stack.commit.commit import CommitOptions
@@ -40,7 +39,7 @@ from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.prefetch import prefetch_deploy_state
 from cli.stack.down.teardown import remove_stack
-from cli.stack.load import load_and_announce_project
+from cli.stack.load import load_and_announce_project, open_server_env
 from cli.stack.options import (
     origin_yes_option,
     project_options,
@@ -161,7 +160,7 @@ def up(session: CliSession, /, **given: Any) -> None:
     client = session.client
     node = DeployTargetNode(client)
     with prefetch_deploy_state(node, loader):
-        server_env = ServerEnvFiles(client, loader) if options.import_project else None
+        server_env = open_server_env(client, loader) if options.import_project else None
         project = load_and_announce_project(session, loader, server_env)
         watched_service = find_service_key(project.compose, options.exit_code_from)
         options = options._replace(names=tuple(project.options.services), exit_code_from=watched_service)
@@ -393,7 +392,7 @@ def plan(
     loader = ProjectLoader(project_options_from(session, given))
     node = DeployTargetNode(session.client)
     with prefetch_deploy_state(node, loader):
-        server_env = ServerEnvFiles(session.client, loader) if import_project else None
+        server_env = open_server_env(session.client, loader) if import_project else None
         project = load_and_announce_project(session, loader, server_env)._replace(import_choice=import_choice)
         result = _compute_plan(node, project._replace(is_confirmed=True), BuildFlags())
     _print_plan(result, project, as_json=as_json, show_values=show_values)

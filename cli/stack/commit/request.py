@@ -18,7 +18,6 @@ from cli.stack.checkout.shared_images import find_image_building_services, with_
 from cli.stack.checkout.sources import mark_untracked_secrets, with_sources
 from cli.stack.checkout.user import deploying_user
 from cli.stack.commit.plan import read_deploy_error
-from cli.stack.commit.project_files import ProjectFileSender
 from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
@@ -28,9 +27,9 @@ from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
 from common.composefile.templates import build_variable_templates
-from common.projectfiles.mounts import ProjectPathPlan
 
 if TYPE_CHECKING:
+    from common.projectfiles.mounts import ProjectPathPlan
     from common.responses.plans import ComposeErrorJson, Plan
 
 STACKS_PATH = "/shoal/v1/cluster/stacks"
@@ -122,6 +121,7 @@ def send_deployment(
     post = partial(_post_deployment, node, project, body, exit_code=exit_code, one_off=one_off)
     if paths is None:
         return post(dry_run=dry_run)
+    from cli.stack.commit.project_files import ProjectFileSender  # importing it is slow
 
     files = ProjectFileSender(node.client, project.name, paths)
     if files.has_uploads and not dry_run:

@@ -11,14 +11,13 @@ from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
 from cli.names.services import Service, compose_service_name
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.deployed.path_plan import PathPlanner
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import display_service_name
 from common.composefile.normalize import LocalNode
-from common.projectfiles.mounts import ProjectPathPlan
 from common.specs.database_ports import DatabasePort, find_database_ports
 
 if TYPE_CHECKING:
+    from common.projectfiles.mounts import ProjectPathPlan
     from common.responses.plans import Step
     from common.responses.stacks import StackDetailJson, StackSummaryJson
 
@@ -129,6 +128,8 @@ class DeployedStack:
         project = self.sent_project
         if project is None or not self.receives_paths:
             return None
+        from cli.stack.deployed.path_plan import PathPlanner  # importing it is slow
+
         return PathPlanner(self._node, project).plan()
 
     def list_path_volumes(self, stack: str) -> Collection[str]:
