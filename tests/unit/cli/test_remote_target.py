@@ -66,7 +66,7 @@ class Result(NamedTuple):
 
     @property
     def has_changed(self) -> bool:
-        return any(not line.startswith("GET") for line in self.requests)
+        return any(not line.startswith("GET") and "dry-run" not in line for line in self.requests)
 
 
 Run = Callable[..., Result]
