@@ -35,6 +35,9 @@ class RuntimePolicy(NamedTuple):
     skips_draining: bool = False  # a task stops without waiting for its clients, unless a replacement has started first
     honors_manual_stops: bool = False  # a container that a user has stopped or killed is not replaced
     recreates_to_renew_volumes: bool = False  # `up -V` also applies to unchanged and stopped services
+    assumes_single_node: bool = (
+        False  # it can refer to the node's networks and containers (common/specs/single_node.py)
+    )
 
 
 SWARM_POLICY = RuntimePolicy()
@@ -59,6 +62,7 @@ DEVELOPMENT_POLICY = COMPOSE_POLICY._replace(
     skips_draining=True,
     honors_manual_stops=True,
     recreates_to_renew_volumes=True,
+    assumes_single_node=True,
 )
 
 

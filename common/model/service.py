@@ -127,6 +127,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
       So does "", with which a Swarm service also checks a tag that its node has pulled.
     - `on_change`: a signal to send instead of replacing tasks when only the data of their secrets and configs changes.
     - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
+    - `local_networks`: networks of the node to join, by name. Only a development node accepts them.
     """
 
     image: Annotated[str, Policy(rule=Rule.IMAGE, effect=Effect.RUNS_CODE)] = ""
@@ -192,6 +193,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     pre_stop: Plain[list[Hook]] = []
     on_change: Plain[str] = ""
     on_unhealthy: Plain[str] = ""
+    local_networks: AdminOnly[list[NetworkAttachmentConfig]] = []
 
 
 class NetworkAttachmentSpec(Spec, frozen=True, kw_only=True):

@@ -125,6 +125,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes. On a development node, the requested services are replaced.
     - `volumes`: this stack's volumes on the node that received the request.
+    - `local_networks`: the names of that node's own networks if it is for development; None if unknown, as in a rollback.
     - `stale_tasks`: the IDs of that node's tasks whose image tag now refers to another image there.
     - `directory`: the project directory on the client.
     - `project_id`: identifies the compose files in all clones of their Git repository.
@@ -179,6 +180,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     accepted_differences: list[str] = []
     image_volumes: dict[str, list[str]] = {}
     checked_revisions: list[str] = []
+    local_networks: list[str] | None = None
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

@@ -29,6 +29,7 @@ from manager.stacks.failover_blockers import find_blocked_services
 from manager.stacks.former_files import release_redeployed_files
 from manager.stacks.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
+from manager.stacks.local_networks import with_local_networks
 from manager.stacks.maintenance import carry_over_maintenance
 from manager.stacks.moved_tags import apply_moved_tag_policy
 from manager.stacks.networks import plan_network
@@ -351,6 +352,8 @@ class _DeployPlanner:
             ]
 
     def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
+        spec = with_local_networks(self.planned_view, desired.spec, self._deployment.local_networks)
+        desired = desired._replace(spec=spec)
         plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
         return without_running(self._view, plan, existing) if desired.key in self._skipped else plan
 

@@ -50,7 +50,7 @@ from manager.validation.confinement import (
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
-from manager.validation.node_policy import with_node_policy
+from manager.validation.node_policy import check_single_node_settings, with_node_policy
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
 from manager.validation.references import (
     check_image_restorable,
@@ -89,6 +89,7 @@ def _admit_spec(
 
     # 2. Validate.
     check_service_spec(spec)
+    check_single_node_settings(spec)
 
     # 3. Resolve references.
     spec = resolve_references(visible, spec)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from common.compose.runtime_policy import labels_for_node
+from common.compose.runtime_policy import labels_for_node, runtime_policy
+from common.errors import InvalidArgument
 from common.model import Node, ServiceSpec
+from common.specs.single_node import list_single_node_settings
 from manager.store.base import StoreView
 
 
@@ -16,3 +18,13 @@ def is_development_cluster(view: StoreView) -> bool:
 def with_node_policy(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
     labels = labels_for_node(spec.labels, is_development=is_development_cluster(view))
     return spec if labels == spec.labels else replace(spec, labels=labels)
+
+
+def check_single_node_settings(spec: ServiceSpec) -> None:
+    """Raise InvalidArgument if the spec needs a development node and lacks one. Call `with_node_policy` first."""
+    setting = next(list_single_node_settings(spec), None)
+    if setting and not runtime_policy(spec.labels).assumes_single_node:
+        raise InvalidArgument(
+            f"{setting.key}: {setting.value} is not supported because containers may run on different nodes: "
+            f"{setting.alternative}, or run `shoal up` on a development node"
+        )

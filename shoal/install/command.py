@@ -17,6 +17,7 @@ from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, 
 from shoal.development import check_can_be_development_node
 from shoal.install import firewall, steps
 from shoal.install.development import choose_development_pool, plan_dev_setting
+from shoal.install.single_node_stacks import check_stacks_run_without_dev
 from shoal.install.teardown import plan_teardown
 from shoal.live_upgrade import check_live_upgrade
 from shoal.settings import load_settings, read_configured_settings
@@ -84,9 +85,12 @@ def _plan_installation(args: argparse.Namespace) -> list[steps.SetupStep]:
     settings = _read_resulting_settings(args)
     check_live_upgrade(settings)
     check_can_be_development_node(settings)
+    was_dev = read_configured_settings().dev
+    if was_dev and not settings.dev:
+        check_stacks_run_without_dev(settings)
     volume_pool = choose_development_pool(args.volume_pool) if settings.dev else args.volume_pool
     return [
-        *plan_dev_setting(args.dev, is_set=read_configured_settings().dev),
+        *plan_dev_setting(args.dev, is_set=was_dev),
         *firewall.plan_initial_rules(opt_out=args.no_firewall, outbound_only=settings.dev),
         *steps.plan_install(volume_pool),
     ]

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.runtime_policy import COMPOSE_POLICY, DEVELOPMENT_POLICY, SWARM_POLICY, runtime_policy
-from common.errors import Conflict
+from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Task, TaskState
 from common.model.stack import ProjectOrigin
 from common.model.task import ContainerStatus
@@ -25,7 +25,7 @@ from manager.state.specs import task_spec
 from manager.state.stable_version import is_marked_stable
 from manager.state.vault import Vault
 from manager.store.base import PutObject
-from manager.validation.admission import admit_forced_restart
+from manager.validation.admission import admit_forced_restart, admit_service_update
 from tests.simulation.cluster import Simulation
 from tests.simulation.shutdowns import edit_node
 from tests.simulation.worker import Behavior, Fault
@@ -53,7 +53,10 @@ class Laptop(Simulation):
         self.advance(60)
 
     def up(self, stack: str, services: dict[str, Any], **fields: Any) -> DeployPlan:
-        deployment = Deployment(project={"services": services}, origin=ProjectOrigin(directory="/src"), **fields)
+        return self.deploy(stack, {"services": services}, **fields)
+
+    def deploy(self, stack: str, project: dict[str, Any], **fields: Any) -> DeployPlan:
+        deployment = Deployment(project=project, origin=ProjectOrigin(directory="/src"), **fields)
         prepared = keep_orphaned_services(self.view, prepare_deployment(stack, deployment))
         planned = plan_deploy(self.view, prepared, VAULT, ids=self.new_id)
         self.commit(*planned.changes)
@@ -332,3 +335,22 @@ def test_volumes_are_renewed_for_requested_services_and_changed_dependencies(
     assert {each.spec.name for each in laptop.view.all(Service) if renewed_version(each.spec.labels)} == renewed
     assert laptop.running_images("app_web") == ["good"]
     assert not laptop.up("app", project).changed
+
+
+def test_external_network_of_the_node_is_accepted_only_in_development() -> None:
+    laptop = Laptop()
+    project = {"services": {"web": service(networks=["shared"])}, "networks": {"shared": {"external": True}}}
+    with pytest.raises(DeployRejected, match="create it with `shoal network create shared`"):
+        laptop.deploy("app", project, local_networks=["other"])
+
+    laptop.deploy("app", project, local_networks=["shared"])
+    spec = laptop.named("app_web").spec
+    (network,) = spec.task_template.container_spec.local_networks
+    assert (network.target, network.aliases) == ("shared", ["web"])
+    assert not laptop.deploy("app", project).changed
+
+    laptop.set_dev(False)
+    with pytest.raises(DeployRejected, match="create it with the overlay driver"):
+        laptop.deploy("app", project, local_networks=["shared"])
+    with pytest.raises(InvalidArgument, match="networks: shared is not supported"):
+        admit_service_update(laptop.view, laptop.named("app_web"), spec)

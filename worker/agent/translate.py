@@ -27,7 +27,7 @@ from common.model.container import (
     PortBinding,
 )
 from common.model.feature_gates import CONTAINER_EXTENSIONS
-from common.model.service import Privileges, ResourceRequirements, SELinuxContext
+from common.model.service import NetworkAttachmentConfig, Privileges, ResourceRequirements, SELinuxContext
 from common.model.shared import GenericResource, Mount, VolumeOptions
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from common.specs.devices import is_cdi_name, requested_gpu_count
@@ -252,20 +252,34 @@ def _memory_swap_limit(memory: int, swap: int | None) -> int:
 
 
 def network_mode(task: Task) -> str:
-    """Return "host", "none", the first network's ID, or "default" (the node's bridge) if the task has no networks."""
+    """Return "host", "none", the first network, or "default" (the node's bridge) if the task has no networks."""
     for attachment in task.networks_attachments:
         if attachment.network is not None and attachment.network.spec.driver in ("host", "null"):
             return "host" if attachment.network.spec.driver == "host" else "none"
-    return task.networks_attachments[0].network_id if task.networks_attachments else "default"
+    if task.networks_attachments:
+        return task.networks_attachments[0].network_id
+    return next((network.target for network in container_spec(task).local_networks), "default")
 
 
 def networking_config(task: Task) -> NetworkingConfig:
-    """Return the endpoint settings, with the addresses that the managers allocated, by network ID."""
+    """Return the endpoint settings, with the addresses that the managers allocated, by network ID or local name."""
     if network_mode(task) in ("host", "none", "default"):
         return NetworkingConfig()
-    links = container_spec(task).links
-    return NetworkingConfig(
-        endpoints_config={a.network_id: endpoint_settings(a, links) for a in task.networks_attachments}
+    spec = container_spec(task)
+    allocated = {a.network_id: endpoint_settings(a, spec.links) for a in task.networks_attachments}
+    local = {network.target: _local_endpoint_settings(network, spec.links) for network in spec.local_networks}
+    return NetworkingConfig(endpoints_config={**allocated, **local})
+
+
+def _local_endpoint_settings(network: NetworkAttachmentConfig, links: Sequence[str]) -> EndpointSettings:
+    """A local network has no VIPs, so the aliases belong to the container."""
+    return EndpointSettings(
+        ipam_config=EndpointIPAMConfig(ipv4_address=network.ipv4_address, ipv6_address=network.ipv6_address),
+        aliases=network.aliases or None,
+        links=[*links] or None,
+        driver_opts=network.driver_opts or None,
+        gw_priority=network.gw_priority,
+        mac_address=network.mac_address,
     )
 
 

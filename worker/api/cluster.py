@@ -106,7 +106,9 @@ def deploy_routes(
                 deployment = await with_compose_projects(deployment, request.match_info["name"], manager, pool)
             deployment = await pin_deployment_images(distribution, deployment, request.headers, credentials, lookup)
         if settings.dev:
-            deployment = replace(deployment, notes=[*deployment.notes, *describe_bypassed_builds(deployment, lookup)])
+            notes = [*deployment.notes, *describe_bypassed_builds(deployment, lookup)]
+            local_networks = [network.name for network in networks.list() if network.scope == "local"]
+            deployment = replace(deployment, notes=notes, local_networks=local_networks)
         stack = request.match_info["name"]
         stale_tasks = find_stale_tasks(stack, deployment, containers.list(), images)
         deployment = replace(deployment, volumes=_stack_volume_names(volumes, stack), stale_tasks=stale_tasks)

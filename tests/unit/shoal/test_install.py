@@ -31,6 +31,7 @@ class FakeMachine:
         self.root = folder / "root"
         (self.root / "volumes").mkdir(parents=True)  # a host with volumes gets no pool by default
         monkeypatch.setenv("SHOAL_ROOT", str(self.root))
+        monkeypatch.setenv("SHOAL_STATE", str(folder / "state"))  # with the daemon's socket
         self.config_file = folder / "shoald.toml"
         monkeypatch.setattr("shoal.settings.DEFAULT_CONFIG_FILE", self.config_file)
         monkeypatch.setattr(steps, "UNIT_FILE", self.unit)
@@ -470,3 +471,16 @@ def test_version_flag_prints_the_version() -> None:
         [sys.executable, "-m", "shoal", "daemon", "--version"], capture_output=True, text=True, check=True
     )
     assert result.stdout.startswith("shoald ")
+
+
+def test_no_dev_changes_nothing_while_a_stack_needs_a_development_node(
+    machine: FakeMachine, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    template = {"ContainerSpec": {"LocalNetworks": [{"Target": "shared"}]}}
+    spec = {"Name": "shop_web", "Labels": {"com.docker.stack.namespace": "shop"}, "TaskTemplate": template}
+    monkeypatch.setattr("cli.api.client.DaemonClient.get", lambda client, path: [{"Spec": spec}])
+    machine.config_file.write_text("dev = true\n")
+    assert command.main(["--no-dev", "--yes"]) == 1
+    assert "shop: web has networks: shared" in capsys.readouterr().err
+    assert machine.calls == []
+    assert machine.config_file.read_text() == "dev = true\n"
