@@ -256,8 +256,9 @@ async def _wait_for_node_state(store: StateStore, identity: NodeIdentity) -> Non
 
 async def _bootstrap(store: StateStore, node_id: str, settings: DaemonSettings) -> None:
     await store.wait_for_leadership(True)
+    description = describe_local_node(is_development=settings.dev)
     changes = bootstrap_changes(
-        store.view(), node_id, settings.overlay_address_pools, describe_local_node(), settings.ingress_fallback_subnets
+        store.view(), node_id, settings.overlay_address_pools, description, settings.ingress_fallback_subnets
     )
     await store.commit(changes)
 

@@ -9,6 +9,7 @@ from typing import Any
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import LOCAL_NETWORKS, StackContext, is_external_resource
+from common.compose.sharing import shares_network
 from common.compose.unsupported import UNSUPPORTED_NETWORK_KEYS, reject_unsupported_keys
 from common.compose.values import as_int, as_labels, as_list, as_str, as_str_list, parse_compose_value
 from common.notation.macs import parse_mac
@@ -33,8 +34,14 @@ def host_or_none_network_mode(service: Spec) -> str:
     return mode if mode in ("host", "none") and not service.get("networks") else ""
 
 
+def joins_stack_networks(service: Spec) -> bool:
+    return not (host_or_none_network_mode(service) or shares_network(service))
+
+
 def translate_service_networks(name: str, service: Spec, names: StackContext, where: str) -> list[Spec]:
     """Return the service's attachments, sorted by network so that reordering the file does not replace tasks."""
+    if shares_network(service):
+        return []
     mac = _mac(service.get("mac_address"), f"{where}.mac_address")
     if mode := host_or_none_network_mode(service):
         if mac:

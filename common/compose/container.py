@@ -10,6 +10,7 @@ from common.compose.extensions import translate_extensions
 from common.compose.keys import check_compose_keys
 from common.compose.mounts import translate_mounts
 from common.compose.names import StackContext
+from common.compose.sharing import translate_shared_namespaces
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -90,6 +91,7 @@ def translate_container_spec(service: Spec, names: StackContext, where: str) -> 
         "Ulimits": _ulimits(service.get("ulimits"), f"{where}.ulimits"),
         **_capabilities(service, where),
         **translate_extensions(service, where),
+        **translate_shared_namespaces(service, names, where),
     }
     return spec | {name: value for name, value in optional.items() if value}
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
-from common.compose.names import EXTENSION_KEY
+from common.compose.names import EXTENSION_KEY, SHARED_NETWORK_KEY
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -41,15 +41,6 @@ PULL_POLICY_BY_NAME = {
     "build": "missing",
 }
 _PERIODIC_PULL_POLICIES = ("refresh", "daily", "weekly", "every_")
-
-
-def _namespace_mode(value: Any, where: str) -> str:
-    mode = as_str(value, where)
-    if mode.startswith(("service:", "container:")):
-        raise ComposeError(
-            where, f"{mode} is not supported because containers may run on different nodes: use host, or remove the key"
-        )
-    return mode
 
 
 def _micros(value: Any, where: str) -> int:
@@ -107,8 +98,8 @@ SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "domainname": ("Domainname", as_str),
     "privileged": ("Privileged", as_bool),
     "shm_size": ("ShmSize", as_size),
-    "ipc": ("IpcMode", _namespace_mode),
-    "pid": ("PidMode", _namespace_mode),
+    "ipc": ("IpcMode", as_str),
+    "pid": ("PidMode", as_str),
     "userns_mode": ("UsernsMode", as_str),
     "uts": ("UTSMode", as_str),
     "cgroup": ("CgroupnsMode", as_str),
@@ -128,7 +119,7 @@ SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "post_start": ("PostStart", _hooks),
     "pre_stop": ("PreStop", _hooks),
 }
-SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "ready_timeout", "schedule", "web")
+SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "ready_timeout", "schedule", "web", SHARED_NETWORK_KEY)
 KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "links", "pull_refresh_after"}
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.attachments import host_or_none_network_mode
+from common.compose.attachments import joins_stack_networks
 from common.compose.errors import ComposeError
 from common.compose.keys import check_compose_keys
 from common.compose.names import StackContext, is_external_resource
@@ -40,7 +40,7 @@ def stack_owned_networks(names: StackContext) -> list[str]:
     """Return the keys of the non-external networks that services use."""
     used = set[str]()
     for name, service in names.compose["services"].items():
-        if host_or_none_network_mode(service):
+        if not joins_stack_networks(service):
             continue
         value = service.get("networks")
         used |= set(value if isinstance(value, dict) else as_str_list(value, f"services.{name}.networks")) or {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from common.compose.attachments import host_or_none_network_mode
+from common.compose.attachments import joins_stack_networks
 from common.compose.names import EXTENSION_KEY
 from common.compose.web import find_route_references
 
@@ -13,7 +13,7 @@ from common.compose.web import find_route_references
 def find_used_resources(services: Iterable[dict[str, Any]], section: str) -> set[str]:
     names = set()
     for service in services:
-        default = ("default",) if section == "networks" and not host_or_none_network_mode(service) else ()
+        default = ("default",) if section == "networks" and joins_stack_networks(service) else ()
         for entry in service.get(section) or default:
             names.add(str(entry.get("source", "") if isinstance(entry, dict) else entry).partition(":")[0])
         names.update(find_route_references((service.get(EXTENSION_KEY) or {}).get("web"), section))

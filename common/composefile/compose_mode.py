@@ -10,7 +10,8 @@ from typing import Any
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.errors import ComposeError
 from common.compose.keys import require_compose_map
-from common.compose.names import COMPOSE_MODE_LABEL, EXTENSION_KEY
+from common.compose.names import COMPOSE_MODE_LABEL, EXTENSION_KEY, SHARED_NETWORK_KEY
+from common.compose.sharing import shares_network
 from common.compose.values import as_bool, as_labels, as_str, as_str_list
 from common.compose.web import is_web_disabled
 from common.composefile.load import MergedComposeFiles
@@ -31,13 +32,6 @@ _LINK_DEPENDENCY = {"condition": "service_started", "restart": True}
 
 def apply_compose_mode(service: Entry, compose: MergedComposeFiles, where: str) -> Entry:
     """Return `service` as Docker Compose interprets it. Raises ComposeError."""
-    mode = as_str(service.get("network_mode"), f"{where}.network_mode")
-    if mode.startswith(("service:", "container:")):
-        raise ComposeError(
-            f"{where}.network_mode",
-            f"{mode} is not supported because containers may run on different nodes. If you remove the key, the "
-            "service's traffic no longer goes through that container",
-        )
     result = {
         **deduplicate_service_lists(service, where),
         "deploy": _deploy_with_restart_policy(service, f"{where}.deploy"),
@@ -49,6 +43,9 @@ def apply_compose_mode(service: Entry, compose: MergedComposeFiles, where: str) 
         result["depends_on"] = _dependencies_with_links(service, compose, where)
     if service.get("entrypoint") in ("", []) and service.get("command"):
         result["entrypoint"] = [""]  # clears the image's entrypoint; an empty list would keep it
+    if shares_network(result):
+        extension = require_compose_map(service.get(EXTENSION_KEY), f"{where}.{EXTENSION_KEY}")
+        result[EXTENSION_KEY] = {**extension, SHARED_NETWORK_KEY: True}
     return result
 
 

@@ -22,6 +22,7 @@ from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.commands import find_ignored_shell_operator
 from common.composefile.document import YamlDocument
 from common.composefile.ignored_keys import IgnoredKey, find_ignored_keys
+from common.composefile.implied_dependencies import add_implied_dependencies
 from common.composefile.includes import IncludeResolver
 from common.composefile.interpolate import escape_dollars, interpolate, referenced_variables, unset_variable_warning
 from common.composefile.merge import merge_compose_maps
@@ -236,7 +237,7 @@ def load_compose(
         sections = _parse_sections(merged)
         name = env["COMPOSE_PROJECT_NAME"] if compose_mode else as_str(merged.get("name"), "name")
         if compose_mode:
-            sections["services"] = expand_pre_start_hooks(name, sections["services"])
+            sections["services"] = expand_pre_start_hooks(name, add_implied_dependencies(sections["services"]))
     extension = merged.get(EXTENSION_KEY)
     ignored = [*islice(find_ignored_keys(merged), MAX_ERRORS)]
     return MergedComposeFiles(

@@ -128,6 +128,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     - `on_change`: a signal to send instead of replacing tasks when only the data of their secrets and configs changes.
     - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
     - `local_networks`: networks of the node to join, by name. Only a development node accepts them.
+    - `network_mode`, `ipc_mode`, `pid_mode`: there, `service:NAME` or `container:NAME` joins that namespace. NAME is the full name.
     """
 
     image: Annotated[str, Policy(rule=Rule.IMAGE, effect=Effect.RUNS_CODE)] = ""
@@ -194,6 +195,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     on_change: Plain[str] = ""
     on_unhealthy: Plain[str] = ""
     local_networks: AdminOnly[list[NetworkAttachmentConfig]] = []
+    network_mode: AdminOnly[str] = ""
 
 
 class NetworkAttachmentSpec(Spec, frozen=True, kw_only=True):

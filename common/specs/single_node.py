@@ -7,6 +7,12 @@ from typing import NamedTuple
 
 from common.model import ContainerSpec, ServiceSpec
 
+SERVICE_PREFIX = "service:"
+CONTAINER_PREFIX = "container:"
+# The fields of a ContainerSpec or HostConfig that can name the owner of a namespace, by compose key.
+NAMESPACE_FIELDS = {"network_mode": "network_mode", "ipc": "ipc_mode", "pid": "pid_mode"}
+_NETWORK_ALTERNATIVE = "remove the key if the service's traffic need not go through that container"
+
 
 class SingleNodeSetting(NamedTuple):
     """Holds a compose key with one of its values, and what to use instead on other nodes."""
@@ -16,7 +22,21 @@ class SingleNodeSetting(NamedTuple):
     alternative: str
 
 
+def is_shared_mode(mode: str) -> bool:
+    return mode.startswith((SERVICE_PREFIX, CONTAINER_PREFIX))
+
+
+def referenced_service(mode: str) -> str:
+    """Return NAME for `service:NAME`, and "" for any other mode."""
+    return mode.removeprefix(SERVICE_PREFIX) if mode.startswith(SERVICE_PREFIX) else ""
+
+
 def list_single_node_settings(spec: ServiceSpec) -> Iterator[SingleNodeSetting]:
     container = spec.task_template.container_spec or ContainerSpec()
     for network in container.local_networks:
         yield SingleNodeSetting("networks", network.target, "create the network with the overlay driver")
+    for key, field in NAMESPACE_FIELDS.items():
+        if is_shared_mode(mode := getattr(container, field)):
+            yield SingleNodeSetting(
+                key, mode, _NETWORK_ALTERNATIVE if key == "network_mode" else "use host or remove the key"
+            )

@@ -51,6 +51,7 @@ from manager.state.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import KINDS, Change, DeleteObject, PutObject, StoreView
 from manager.store.raft.node import NO_LEADER_MESSAGE
+from manager.validation.node_policy import is_development_cluster
 from manager.validation.swarm import SwarmInitRequest, check_cluster_spec, check_init_request, with_cluster_defaults
 
 DEFAULT_MANAGER_PORT = 2377
@@ -125,10 +126,12 @@ class SwarmApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             return _erase_cluster(view, node_id), None
 
+        description = describe_local_node(is_development=is_development_cluster(self._context.view))
+
         def bootstrap(view: StoreView) -> tuple[Sequence[Change], None]:
             pools = self._context.address_pools
             fallback = self._context.ingress_fallback_subnets
-            return bootstrap_changes(view, node_id, pools, describe_local_node(), fallback), None
+            return bootstrap_changes(view, node_id, pools, description, fallback), None
 
         await self._context.transact(build)
         await self._context.transact(bootstrap)

@@ -20,9 +20,9 @@ from manager.store.base import Change, PutObject, StoreView
 PREDEFINED_LABELS = {"com.docker.swarm.predefined": "true"}
 
 
-def describe_local_node() -> NodeDescription:
+def describe_local_node(*, is_development: bool) -> NodeDescription:
     """Return a minimal description of this node, for use until its worker reports the rest."""
-    return NodeDescription(hostname=platform.node(), subnets=routed_host_subnets())
+    return NodeDescription(hostname=platform.node(), subnets=routed_host_subnets(), is_development=is_development)
 
 
 def bootstrap_changes(

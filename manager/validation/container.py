@@ -13,6 +13,7 @@ from common.model.shared import HealthConfig, Mount
 from common.notation.renamed import MOUNT_LABELS
 from common.notation.signals import parse_catchable_signal
 from common.specs.container_checks import check_isolation, check_single_line
+from common.specs.single_node import is_shared_mode
 from common.specs.volume_labels import parse_placement_spec, volume_placement_labels
 from common.specs.volume_placement import is_placeable_volume
 from common.text.image_reference import parse_reference
@@ -178,7 +179,9 @@ def _extension_errors(spec: ContainerSpec) -> Iterator[str]:
 
 
 def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
-    """Yield invalid namespace modes. A service cannot join another container's namespace, as that is local to one node."""
+    """Yield invalid namespace modes. manager/validation/node_policy.py decides on those that name another container."""
+    if spec.network_mode and not is_shared_mode(spec.network_mode):
+        yield f"invalid network mode {spec.network_mode!r}: attach the service to a network instead"
     for name, mode, allowed in (
         ("IPC", spec.ipc_mode, ("none", "private", "shareable", "host")),
         ("PID", spec.pid_mode, ("private", "host")),
@@ -186,7 +189,8 @@ def _namespace_errors(spec: ContainerSpec) -> Iterator[str]:
         ("UTS", spec.uts_mode, ("host",)),
         ("cgroup namespace", spec.cgroupns_mode, ("private", "host")),
     ):
-        if mode and mode not in allowed:
+        can_be_shared = name in ("IPC", "PID")
+        if mode and mode not in allowed and not (can_be_shared and is_shared_mode(mode)):
             yield f"invalid {name} mode {mode!r}: services support {', '.join(allowed)}"
 
 

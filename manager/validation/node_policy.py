@@ -8,6 +8,7 @@ from common.compose.runtime_policy import labels_for_node, runtime_policy
 from common.errors import InvalidArgument
 from common.model import Node, ServiceSpec
 from common.specs.single_node import list_single_node_settings
+from manager.state.policy import is_exposed
 from manager.store.base import StoreView
 
 
@@ -26,5 +27,12 @@ def check_single_node_settings(spec: ServiceSpec) -> None:
     if setting and not runtime_policy(spec.labels).assumes_single_node:
         raise InvalidArgument(
             f"{setting.key}: {setting.value} is not supported because containers may run on different nodes: "
-            f"{setting.alternative}, or run `shoal up` on a development node"
+            f"{setting.alternative}. Only `shoal up` on a development node accepts it"
+        )
+
+    template = spec.task_template
+    container = template.container_spec
+    if container and container.network_mode and (template.networks or container.local_networks or is_exposed(spec)):
+        raise InvalidArgument(
+            f"network_mode: {container.network_mode} excludes networks, ports and routes: set them on the network's owner"
         )

@@ -1,8 +1,11 @@
 """Tests the compose keys that only a development node accepts, with real namespaces and mounts."""
 
 import json
+import os
+import signal
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -53,4 +56,57 @@ def test_projects_and_containers_share_an_external_bridge_network(shoald: Daemon
     assert laptop.run("ui", "exec", "-T", "ui", "wget", "-qO-", "api") == "hello"
     assert "hello" in shoald.docker("run", "--rm", "--network", "shared", "busybox", "wget", "-qO-", "api")
     with pytest.raises(Conflict, match="api: api has networks: shared\n  ui: ui has networks: shared"):
+        check_no_dev(shoald)
+
+
+def find_pid(shoald: Daemon, service: str) -> int:
+    """Return the first process of the service's only running container, or 0."""
+    containers = shoald.call_api("/containers/json", filters={"label": [f"com.docker.compose.service={service}"]})
+    return shoald.call_api(f"/containers/{containers[0]['Id']}/json")["State"]["Pid"] if len(containers) == 1 else 0
+
+
+def read_namespace(shoald: Daemon, service: str, kind: str) -> str:
+    with suppress(OSError):
+        return os.readlink(f"/proc/{find_pid(shoald, service)}/ns/{kind}")
+    return ""
+
+
+def test_services_follow_the_namespaces_of_their_owner(shoald: Daemon, laptop: Laptop) -> None:
+    owner = {**IDLE, "ipc": "shareable", "restart": "unless-stopped", "ports": ["8000:80"]}
+    services = {
+        "db": owner,
+        "net": {"build": ".", "command": SERVER["command"], "network_mode": "service:db", "stop_signal": "SIGKILL"},
+        "ipc": {**IDLE, "ipc": "service:db"},
+        "pid": {**IDLE, "pid": "service:db"},
+    }
+    laptop.write("shop/Dockerfile", "FROM busybox\nEXPOSE 80\n")
+    owners = {0}
+
+    def is_shared(kind: str) -> bool:
+        return "" != read_namespace(shoald, kind, kind) == read_namespace(shoald, "db", kind)
+
+    def wait_for_new_owner() -> None:
+        until(lambda: find_pid(shoald, "db") not in owners, "db has a new process")
+        owners.add(find_pid(shoald, "db"))
+        until(lambda: all(map(is_shared, ("net", "ipc", "pid"))), "the services share its namespaces")
+        laptop.wait_for_page("hello")
+
+    for version in ("1", "2"):
+        laptop.check_out("shop", {**services, "db": {**owner, "environment": {"VERSION": version}}})
+        laptop.run("shop", "up", "-d")
+        wait_for_new_owner()
+    assert laptop.run("shop", "run", "--rm", "-T", "net", "wget", "-qO-", "127.0.0.1") == "hello"
+
+    os.kill(find_pid(shoald, "db"), signal.SIGKILL)
+    wait_for_new_owner()
+    for names in (["db"], []):
+        laptop.run("shop", "restart", *names)
+        wait_for_new_owner()
+
+    (container,) = shoald.call_api("/containers/json", filters={"label": ["com.docker.compose.service=db"]})
+    shoald.docker("stop", container["Id"])
+    until(lambda: shoald.call_api("/services/shop_db").get("Stopped"), "docker stop has stopped the service")
+    laptop.run("shop", "start", "db")
+    wait_for_new_owner()
+    with pytest.raises(Conflict, match="shop: ipc has ipc: service:shop_db; net has network_mode"):
         check_no_dev(shoald)

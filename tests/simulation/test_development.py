@@ -354,3 +354,11 @@ def test_external_network_of_the_node_is_accepted_only_in_development() -> None:
         laptop.deploy("app", project, local_networks=["shared"])
     with pytest.raises(InvalidArgument, match="networks: shared is not supported"):
         admit_service_update(laptop.view, laptop.named("app_web"), spec)
+
+
+@pytest.mark.parametrize("key", ["network_mode", "ipc", "pid"])
+def test_other_nodes_reject_a_shared_namespace(key: str) -> None:
+    project = {"db": service(), "web": service(**{key: "service:db"})}
+    assert Laptop().up("app", project).changed
+    with pytest.raises(DeployRejected, match=f"{key}: service:app_db is not supported because containers may run"):
+        Laptop(dev=False).up("app", project)

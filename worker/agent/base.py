@@ -44,6 +44,8 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     restore_error: str = ""  # why it started with files that `watch` synced; lost when the daemon restarts
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
+    awaited_service: str = ""  # it cannot start until this service runs, whose namespace it shares
+    has_lost_namespace: bool = False  # see worker/agent/shared_namespaces.py
     manually_stopped: bool = False  # by a user, or by the agent
     stopped_by_shutdown: bool = False  # of the host
     exit_unknown: bool = False  # as after a power failure

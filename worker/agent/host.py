@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -35,6 +35,7 @@ from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
 from worker.agent.project_mounts import ProjectMountPreparer
+from worker.agent.shared_namespaces import SharedNamespaces, find_owner_services
 from worker.agent.slot_volume_retention import SlotVolumeRetention
 from worker.agent.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.task_volumes import TaskVolumes
@@ -89,6 +90,8 @@ class EngineTaskHost:
         self._retention = SlotVolumeRetention(self.containers, self.volumes)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
+        self._namespaces = SharedNamespaces(self.containers)
+        self._sharing_tasks: set[str] = set()  # the IDs of those that join another service's namespace
         self._container_ids: dict[str, str] = {}
         self._created_versions: dict[str, int] = {}  # the spec version of each task that has not started
         self._restore_errors: dict[str, str] = {}  # by task ID
@@ -102,6 +105,9 @@ class EngineTaskHost:
             container.labels[TASK_LABEL]: container.id
             for container in self.containers.list()
             if TASK_LABEL in container.labels
+        }
+        self._sharing_tasks = {
+            task_id for task_id, id in self._container_ids.items() if find_owner_services(self.containers.get(id))
         }
         for task_id in self._files.task_ids():
             if task_id not in self._container_ids:
@@ -142,6 +148,8 @@ class EngineTaskHost:
             self._files.remove(task.id)
             raise
         self._container_ids[task.id] = container.id
+        if find_owner_services(container):
+            self._sharing_tasks.add(task.id)
         self._created_versions[task.id] = task.spec_version.index
         await self._retention.record_creation(container, task, inherited)
         self.task_volumes.request_report()
@@ -168,6 +176,7 @@ class EngineTaskHost:
         )
         await self._project_mounts.prepare(container)
         claim_container_name(self.containers, container)
+        self._namespaces.bind(container)
         if await self.containers.start(id):
             self.hooks.launch_post_start(container)
         await self.lease.kill_if_expired(container)
@@ -234,6 +243,7 @@ class EngineTaskHost:
                 await self._retention.remove_container(self.containers.get(id))
             self._container_ids.pop(task_id, None)
             self.hooks.clear_state(id)
+        self._sharing_tasks.discard(task_id)
         self._forwarded_listeners.pop(task_id, None)
         self._created_versions.pop(task_id, None)
         self._restore_errors.pop(task_id, None)
@@ -248,10 +258,23 @@ class EngineTaskHost:
                 if task_id and (event.action in STATE_CHANGE_EVENTS or event.action.startswith("health_status")):
                     observed = self._try_inspect(task_id, event.actor.id)
                     yield task_id, await self._with_exit_message(observed) if observed is not None else None
+                if task_id and event.action in ("start", "die"):
+                    for change in self._observe_sharing_tasks():
+                        yield change
             since = time.time_ns()
             for task_id, id in list(self._container_ids.items()):
                 yield task_id, self._try_inspect(task_id, id)
             await asyncio.sleep(0)
+
+    def _observe_sharing_tasks(self) -> Iterator[tuple[str, ObservedContainer]]:
+        """Yield the tasks that another task's start or exit may affect. Their own events report their exits."""
+        for task_id in sorted(self._sharing_tasks):
+            id = self._container_ids.get(task_id)
+            observed = self._try_inspect(task_id, id) if id else None
+            if observed is None or observed.phase is ContainerPhase.EXITED:
+                continue
+            if observed.phase is ContainerPhase.CREATED or observed.has_lost_namespace:
+                yield task_id, observed
 
     def wrap_manual_stop(
         self, drainer: TaskDrainer, container: Container, timeout: int | None
@@ -340,6 +363,8 @@ class EngineTaskHost:
             web_port=default_web_port(container.config.exposed_ports, container.labels),
             stateless=not any(map(_can_hold_data, container.record.mounts)),
             hostname=container.config.hostname if has_persistent_data(container.record.mounts) else "",
+            awaited_service=self._namespaces.find_awaited_service(container),
+            has_lost_namespace=self._namespaces.has_lost_namespace(container),
             manually_stopped=state.manually_stopped,
             stopped_by_shutdown=state.stopped_by_shutdown,
             exit_unknown=state.exit_unknown,

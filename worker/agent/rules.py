@@ -36,6 +36,7 @@ class TrackedTask:
     pending_action: TaskAction | None = None
     dependencies_ready: bool = True  # all of the task's dependencies are assigned
     unhealthy: bool = False
+    is_rejoining: bool = False  # it is being stopped because a namespace that it shares was replaced
     was_ready: bool = False
     has_loaded: bool = False  # see worker/agent/loading_watch.py
     networks: tuple[str, ...] = ()
@@ -153,6 +154,16 @@ class TrackedTask:
         return self.task is None or self.task.desired_state.order >= TaskState.SHUTDOWN.order
 
     @property
+    def follows_namespace_owner(self) -> bool:
+        """Return whether the task waits for the owner of a shared namespace, and is replaced with it. A job fails or continues."""
+        return self.task is not None and self.task.job_iteration is None
+
+    @property
+    def has_lost_namespace(self) -> bool:
+        is_observed = self.observed is not None and self.observed.has_lost_namespace
+        return self.follows_namespace_owner and (is_observed or self.is_rejoining)
+
+    @property
     def is_finished(self) -> bool:
         """Return whether the container is not running and will not run again."""
         active = self.pending_action is not None or (
@@ -215,6 +226,7 @@ def next_status(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.observed.phase is ContainerPhase.CREATED:
         return _advance_created(tracked, now)
     if tracked.observed.phase is ContainerPhase.RUNNING:
+        tracked.is_rejoining = tracked.has_lost_namespace
         return (
             _advance_running(tracked, now)
             or _report_early_ports(tracked)
@@ -247,10 +259,19 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if state.order < TaskState.READY.order:
         return build_task_status(tracked, TaskState.READY, "prepared", now)
     if state is TaskState.READY and not tracked.is_start_deferred:
-        return build_task_status(tracked, TaskState.STARTING, "starting", now)
+        return _release_prepared(tracked, now)
     if state is TaskState.RUNNING:
         return _lost_container_status(tracked, now, "the task's container is not running")
     return None
+
+
+def _release_prepared(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
+    assert tracked.observed is not None
+    service = tracked.observed.awaited_service
+    if not service or not tracked.follows_namespace_owner:
+        return build_task_status(tracked, TaskState.STARTING, "starting", now)
+    error = f"waiting for service {service} to run, because it shares a namespace with it"
+    return None if tracked.status.err == error else build_task_status(tracked, TaskState.READY, "prepared", now, error)
 
 
 def _lost_container_status(tracked: TrackedTask, now: datetime, error: str) -> TaskStatus:
@@ -329,6 +350,8 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
         return build_task_status(tracked, TaskState.FAILED, "failed", now, tracked.observed.failure)
     if tracked.observed.exit_unknown:
         return _exit_failure_status(tracked, now, "its node failed").with_reason(Reason.NODE_FAILED)
+    if tracked.has_lost_namespace:
+        return build_task_status(tracked, TaskState.SHUTDOWN, "its shared namespace has ended", now)
     if tracked.observed.manually_stopped and _honors_manual_stops(tracked.task):
         return _manual_stop_status(tracked, now).with_reason(Reason.STOPPED_BY_USER)
     if tracked.observed.exit_code == 0:
@@ -383,7 +406,7 @@ def next_action(tracked: TrackedTask) -> TaskActionKind | None:
 
 
 def _next_action_while_running(tracked: TrackedTask) -> TaskActionKind | None:
-    if tracked.should_stop or tracked.unhealthy or tracked.status.state.terminal:
+    if tracked.should_stop or tracked.is_rejoining or tracked.unhealthy or tracked.status.state.terminal:
         return TaskActionKind.STOP
     if tracked.has_stale_secrets_or_configs:
         return TaskActionKind.RENEW

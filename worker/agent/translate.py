@@ -34,10 +34,11 @@ from common.specs.devices import is_cdi_name, requested_gpu_count
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent import hooks, naming
 from worker.agent.compose_project import compose_labels
+from worker.agent.shared_namespaces import defer_shared_namespaces
 from worker.agent.templates import TaskTemplateContext, service_name, task_name
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
-_SPECIAL_FIELDS = ("security_opt", "links", "annotations", "device_requests")
+_SPECIAL_FIELDS = ("security_opt", "links", "annotations", "device_requests", "network_mode")
 # Shoal's extensions to Docker's service spec that map directly to HostConfig fields.
 _PASSTHROUGH_FIELDS = [
     name for name in CONTAINER_EXTENSIONS if name in HostConfig.__struct_fields__ and name not in _SPECIAL_FIELDS
@@ -128,7 +129,7 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
     spec = container_spec(task)
     config = HostConfig(
         mounts=[_with_stack_label(expand_mount_templates(mount, context), task) for mount in spec.mounts],
-        network_mode=network_mode(task),
+        network_mode=spec.network_mode or network_mode(task),
         port_bindings=port_bindings(task),
         log_config=log_config(task.spec),
         group_add=spec.groups or None,
@@ -146,6 +147,7 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
         **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
         annotations=spec.annotations | naming.container_name_annotation(spec) | hooks.hook_annotations(spec),
     )
+    config = defer_shared_namespaces(config)
     return _with_dns(_with_resources(config, task.spec.resources if task.spec else None), spec)
 
 

@@ -31,7 +31,7 @@ from worker.engine.spec.mounts import (
     parse_secret_config_mounts,
     without_recursive_read_only,
 )
-from worker.engine.spec.namespaces import joined_container_ref
+from worker.engine.spec.namespaces import check_exposed_ports, joined_container_ref
 from worker.engine.spec.networking import canonical_network_name
 from worker.engine.spec.security import choose_selinux_labels
 from worker.engine.spec.validate import complete_container_config, complete_host_config, requested_endpoints
@@ -114,6 +114,7 @@ def _build_record(
 ) -> tuple[ContainerRecord, list[str]]:
     for ref in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
         deps.index.get_referenced(ref)
+    check_exposed_ports(requested, host)
     config = merge_image_config(requested, image.config if image else ContainerConfig())
     completed, warnings = complete_host_config(config, host, deps.settings)
     config = complete_container_config(config, completed, id)

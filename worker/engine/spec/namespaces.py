@@ -12,6 +12,7 @@ from worker.engine.container.index import ContainerIndex
 from worker.runtime.cgroups import cgroup_hierarchies
 
 _CONTAINER_MODE_PREFIX = "container:"
+_PORT_CONFLICT = "conflicting options: port publishing and the container type network mode"
 _USERNS_HINT = "pass --userns host to run the container in the host user namespace"
 _IPC_SYSCTLS = (
     "kernel.msgmax", "kernel.msgmnb", "kernel.msgmni", "kernel.sem", "kernel.shmall", "kernel.shmmax", "kernel.shmmni",
@@ -81,8 +82,14 @@ def _check_shared_network(config: ContainerConfig, host: HostConfig) -> None:
         raise InvalidArgument(
             "conflicting options: dns or add-host and the network mode: set them on the container whose network is shared"
         )
-    if host.port_bindings or host.publish_all_ports or config.exposed_ports:
-        raise InvalidArgument("conflicting options: port publishing and the container type network mode")
+    if host.port_bindings or host.publish_all_ports:
+        raise InvalidArgument(_PORT_CONFLICT)
+
+
+def check_exposed_ports(requested: ContainerConfig, host: HostConfig) -> None:
+    """Raise InvalidArgument if the request exposes ports on another container's network. Those of the image do not count."""
+    if requested.exposed_ports and joined_container_ref(host.network_mode):
+        raise InvalidArgument(_PORT_CONFLICT)
 
 
 def oci_namespaces(host: HostConfig, index: ContainerIndex, network: str | None) -> list[dict[str, Any]]:

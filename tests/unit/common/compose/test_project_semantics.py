@@ -110,10 +110,31 @@ def test_link_implies_dependency(tmp_path: Path) -> None:
     assert healthy["DependsOn"] == [{"Service": "db", "Condition": "healthy"}]
 
 
-@pytest.mark.parametrize("mode", ["service:db", "container:x"])
-def test_sharing_a_network_namespace_is_rejected(tmp_path: Path, mode: str) -> None:
-    with pytest.raises(InvalidArgument, match=f"services.a.network_mode: {mode} is not supported"):
-        service_spec(tmp_path, f"network_mode: '{mode}'")
+@pytest.mark.parametrize(("key", "field"), [("network_mode", "NetworkMode"), ("ipc", "IpcMode"), ("pid", "PidMode")])
+def test_sharing_a_namespace_implies_a_dependency(tmp_path: Path, key: str, field: str) -> None:
+    spec = service_spec(tmp_path, f"{key}: 'service:db'")
+    assert spec["TaskTemplate"]["ContainerSpec"][field] == "service:shop_db"
+    assert spec["DependsOn"] == [{"Service": "db", "Condition": "started"}]
+    assert bool(spec["TaskTemplate"]["Networks"]) == (key != "network_mode")
+    assert container_spec(tmp_path, f"{key}: 'container:x'")[field] == "container:x"
+
+
+@pytest.mark.parametrize(
+    ("settings", "error"),
+    [
+        ("pid: 'service:dbb'", "pid: service 'dbb' is not defined"),
+        ("pid: 'service:a'", "pid: must name another service"),
+        ("ipc: 'service:'", "ipc: 'service:' lacks a name"),
+        ("network_mode: 'service:db', ports: [80]", "ports: cannot be used with network_mode service:db"),
+    ],
+)
+def test_invalid_sharing_is_rejected(tmp_path: Path, settings: str, error: str) -> None:
+    try:
+        project = load_project(tmp_path, f"services: {{a: {{image: x, {settings}}}, db: {{image: x}}}}")
+        errors: list[Exception] = [*translate_project("shop", normalize_project(project.compose)).errors]
+    except CliError as failure:
+        errors = [failure]
+    assert error in str(errors)
 
 
 def test_bind_volume_device_is_relative_to_the_compose_file(tmp_path: Path) -> None:

@@ -142,7 +142,7 @@ async def test_unknown_fields_are_ignored_with_warning(manager: Api) -> None:
         (container_overrides(DNSConfig={"Search": ["a\nb"]}), "invalid DNS search domain"),
         (
             container_overrides(PidMode="container:db"),
-            "invalid PID mode 'container:db': services support private, host",
+            "pid: container:db is not supported because containers may run on",
         ),
         (container_overrides(Devices=[{"PathOnHost": "sda"}]), "invalid device 'sda': must be an absolute path"),
         (container_overrides(UTSMode="container:db"), "invalid UTS mode 'container:db': services support host"),

@@ -560,3 +560,22 @@ def test_manual_stop_is_reported_only_on_a_development_node(mode: str, code: int
     status = next_status(TrackedTask(assigned, TaskStatus(state=S.RUNNING), exited), NOW)
     assert status.state is state
     assert (status.reason == Reason.STOPPED_BY_USER) == (mode == "development")
+
+
+def test_task_starts_only_when_the_owner_of_its_namespace_runs() -> None:
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.run(TaskActionKind.PREPARE, observed_container(awaited_service="shop_db"))
+    assert harness.kinds == []
+    assert "waiting for service shop_db" in harness.errors["t1"]
+
+    harness.observe("t1", observed_container())
+    assert (harness.kinds, harness.errors["t1"]) == ([TaskActionKind.START], "")
+
+
+def test_task_that_has_lost_its_namespace_is_replaced_even_if_the_new_owner_exits() -> None:
+    harness = ReconcilerHarness()
+    harness.start_task()
+    harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, has_lost_namespace=True))
+    harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=137))
+    assert harness.states["t1"][-1] is S.SHUTDOWN

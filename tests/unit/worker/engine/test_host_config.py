@@ -16,7 +16,12 @@ from worker.engine.spec.log_config import (
     is_log_readable,
     log_rotation_limits,
 )
-from worker.engine.spec.namespaces import check_namespace_modes, check_sysctls, check_userns_compatible
+from worker.engine.spec.namespaces import (
+    check_exposed_ports,
+    check_namespace_modes,
+    check_sysctls,
+    check_userns_compatible,
+)
 from worker.engine.spec.ports import exposed_ports, port_mappings
 from worker.engine.spec.security import masked_paths, parse_security, read_only_paths
 from worker.network.base import PortMapping
@@ -177,13 +182,20 @@ def test_log_options() -> None:
         (ContainerConfig(hostname="me"), {"UTSMode": "host"}),
         (ContainerConfig(hostname="me"), {"NetworkMode": "container:x"}),
         (ContainerConfig(), {"NetworkMode": "container:"}),
-        (ContainerConfig(exposed_ports={"80/tcp": {}}), {"NetworkMode": "container:x"}),
         (ContainerConfig(), {"NetworkMode": "container:x", "Dns": ["1.1.1.1"]}),
     ],
 )
 def test_invalid_or_conflicting_namespace_modes_are_rejected(config: ContainerConfig, raw: dict[str, Any]) -> None:
     with pytest.raises(InvalidArgument):
         check_namespace_modes(config, parse_host_config(raw))
+
+
+def test_only_requested_ports_conflict_with_another_containers_network() -> None:
+    config = ContainerConfig(exposed_ports={"80/tcp": {}})
+    host = parse_host_config({"NetworkMode": "container:x"})
+    check_namespace_modes(config, host)  # receives the ports of the image too
+    with pytest.raises(InvalidArgument):
+        check_exposed_ports(config, host)
 
 
 def test_host_access_requires_userns_host_when_remapping() -> None:
