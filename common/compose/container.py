@@ -10,7 +10,7 @@ from common.compose.extensions import translate_extensions
 from common.compose.keys import check_compose_keys
 from common.compose.mounts import translate_mounts
 from common.compose.names import StackContext
-from common.compose.sharing import translate_shared_namespaces
+from common.compose.sharing import translate_shared_namespaces, translate_volumes_from
 from common.compose.values import (
     ValueParser,
     as_bool,
@@ -79,6 +79,7 @@ def translate_container_spec(service: Spec, names: StackContext, where: str) -> 
     optional = {
         "Env": _environment(service.get("environment"), f"{where}.environment"),
         "Mounts": translate_mounts(service, names, where),
+        "VolumesFrom": translate_volumes_from(service, names, where),
         "Hosts": [
             parse_compose_value(parse_service_extra_host, host, f"{where}.extra_hosts")
             for host in as_extra_hosts(service.get("extra_hosts"), f"{where}.extra_hosts")

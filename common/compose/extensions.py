@@ -119,7 +119,7 @@ SIMPLE_FIELDS: dict[str, tuple[str, ValueParser]] = {
     "post_start": ("PostStart", _hooks),
     "pre_stop": ("PreStop", _hooks),
 }
-SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "ready_timeout", "schedule", "web", SHARED_NETWORK_KEY)
+SERVICE_EXTENSION_KEYS = (*_EXTENSION_FIELDS, "ordered_start", "ready_timeout", "schedule", "web")
 KEYS = {*SIMPLE_FIELDS, "blkio_config", "devices", "external_links", "gpus", "links", "pull_refresh_after"}
 
 
@@ -130,7 +130,10 @@ def translate_extensions(service: Spec, where: str) -> Spec:
         **translate_keys_to_api_fields(service, SIMPLE_FIELDS, where),
         **translate_keys_to_api_fields(
             check_compose_keys(
-                service.get(EXTENSION_KEY), SERVICE_EXTENSION_KEYS, f"{where}.{EXTENSION_KEY}", SERVICE_KEYS
+                service.get(EXTENSION_KEY),
+                (*SERVICE_EXTENSION_KEYS, SHARED_NETWORK_KEY),
+                f"{where}.{EXTENSION_KEY}",
+                SERVICE_KEYS,
             ),
             _EXTENSION_FIELDS,
             f"{where}.{EXTENSION_KEY}",

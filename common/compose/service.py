@@ -33,7 +33,7 @@ from common.compose.service_names import cluster_service_name, is_pre_start_job,
 from common.compose.unsupported import (
     IGNORED_KEYS,
     UNSUPPORTED_SERVICE_KEYS,
-    reject_unsupported_keys,
+    reject_unsupported_service_keys,
     report_ignored_keys,
 )
 from common.compose.values import (
@@ -111,7 +111,7 @@ def translate_service_spec(name: str, service: Spec, names: StackContext) -> Spe
     """Build the ServiceSpec. Raises ComposeError for invalid or unsupported settings."""
     where = f"services.{name}"
     check_compose_keys(service, _KEYS, where)
-    reject_unsupported_keys(service, UNSUPPORTED_SERVICE_KEYS, where)
+    reject_unsupported_service_keys(service, where)
     parse_watch_rules(service.get("develop"), f"{where}.develop")
     report_ignored_keys(service, names, where)
     deploy = with_x_aliases(check_compose_keys(service.get("deploy"), _DEPLOY_KEYS, f"{where}.deploy"), ("autoscale",))

@@ -11,8 +11,16 @@ from typing import Any
 from common.compose.errors import ComposeError
 from common.compose.names import StackContext, is_compose_mode
 from common.compose.service_names import cluster_service_name
-from common.compose.values import as_str
-from common.specs.single_node import NAMESPACE_FIELDS, SERVICE_PREFIX, is_shared_mode, referenced_service
+from common.compose.values import as_str, as_str_list
+from common.specs.single_node import (
+    CONTAINER_PREFIX,
+    NAMESPACE_FIELDS,
+    SERVICE_PREFIX,
+    is_shared_mode,
+    is_valid_volume_source,
+    referenced_service,
+    split_volume_source,
+)
 
 Spec = dict[str, Any]
 _API_FIELDS = {"network_mode": "NetworkMode", "ipc": "IpcMode", "pid": "PidMode"}
@@ -28,6 +36,33 @@ def list_namespace_owners(service: Mapping[str, Any], where: str) -> Iterator[tu
     for key in NAMESPACE_FIELDS:
         if owner := referenced_service(as_str(service.get(key), f"{where}.{key}")):
             yield key, owner
+
+
+def list_volume_owners(service: Mapping[str, Any], where: str) -> list[str]:
+    """Return the services in `volumes_from`."""
+    owners = (referenced_service(source) for source, _ in _parse_volumes_from(service, where))
+    return [*filter(None, owners)]
+
+
+def _parse_volumes_from(service: Mapping[str, Any], where: str) -> Iterator[tuple[str, str]]:
+    """Yield each entry as `split_volume_source` does. In a compose file, a service has no prefix."""
+    path = f"{where}.volumes_from"
+    for text in as_str_list(service.get("volumes_from"), path):
+        entry = text if text.startswith(CONTAINER_PREFIX) else SERVICE_PREFIX + text
+        if not is_valid_volume_source(entry):
+            raise ComposeError(
+                path, f"invalid entry {text!r}: use SERVICE or container:NAME, and optionally :ro or :rw"
+            )
+        yield split_volume_source(entry)
+
+
+def translate_volumes_from(service: Spec, names: StackContext, where: str) -> list[str]:
+    path = f"{where}.volumes_from"
+    entries = []
+    for source, access in _parse_volumes_from(service, where):
+        name = _qualify(source, names, path)
+        entries.append(f"{name}:{access}" if access else name)
+    return entries
 
 
 def translate_shared_namespaces(service: Spec, names: StackContext, where: str) -> Spec:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from common.compose.errors import ComposeError
-from common.compose.names import StackContext
+from common.compose.names import StackContext, is_compose_mode
 
 _WINDOWS = "it applies only to Windows containers"
 UNSUPPORTED_SERVICE_KEYS: Mapping[str, str] = {
@@ -39,6 +39,12 @@ def reject_unsupported_keys(entry: Mapping[str, Any], reasons: Mapping[str, str]
     for key, reason in reasons.items():
         if entry.get(key) not in (None, False, [], {}):
             raise ComposeError(f"{where}.{key}" if where else key, f"not supported: {reason}")
+
+
+def reject_unsupported_service_keys(service: Mapping[str, Any], where: str) -> None:
+    """In a compose project, admission decides on `volumes_from`, which a development node accepts."""
+    checked = {**service, "volumes_from": None} if is_compose_mode(service) else service
+    reject_unsupported_keys(checked, UNSUPPORTED_SERVICE_KEYS, where)
 
 
 def report_ignored_keys(service: Mapping[str, Any], names: StackContext, where: str) -> None:

@@ -23,7 +23,7 @@ PRE_START_LABEL = "shoal.pre-start"
 _CONTAINER_KEYS = ("command", "image", "privileged", "user", "working_dir")
 _HOOK_KEYS = (*_CONTAINER_KEYS, "environment", "per_replica")
 _INHERITED_KEYS = (
-    *("env_file", "environment", "working_dir", "volumes", "secrets", "configs", "profiles"),
+    *("env_file", "environment", "working_dir", "volumes", "volumes_from", "secrets", "configs", "profiles"),
     *("network_mode", "links", "external_links", "extra_hosts", "dns", "dns_opt", "dns_search"),
 )
 _IMAGE_KEYS = ("platform", "pull_policy", "user")  # inherited only by a hook that runs the service's image

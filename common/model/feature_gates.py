@@ -13,7 +13,7 @@ CONTAINER_EXTENSIONS = (
     "runtime", "annotations", "device_cgroup_rules", "device_requests", "cpu_shares", "cpu_period", "cpu_quota", "cpu_realtime_period",
     "cpu_realtime_runtime", "cpuset_cpus", "blkio_weight", "blkio_weight_device", "blkio_device_read_bps", "blkio_device_write_bps",
     "blkio_device_read_iops", "blkio_device_write_iops", "oom_kill_disable", "links", "container_name", "pull_policy", "post_start",
-    "pre_stop", "on_change", "on_unhealthy", "local_networks", "network_mode",
+    "pre_stop", "on_change", "on_unhealthy", "local_networks", "network_mode", "volumes_from",
 )  # fmt: skip
 # all fields that Docker's service specs lack
 EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {

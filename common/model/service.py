@@ -129,6 +129,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
     - `local_networks`: networks of the node to join, by name. Only a development node accepts them.
     - `network_mode`, `ipc_mode`, `pid_mode`: there, `service:NAME` or `container:NAME` joins that namespace. NAME is the full name.
+    - `volumes_from`: likewise, optionally followed by `:ro` or `:rw`.
     """
 
     image: Annotated[str, Policy(rule=Rule.IMAGE, effect=Effect.RUNS_CODE)] = ""
@@ -196,6 +197,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     on_unhealthy: Plain[str] = ""
     local_networks: AdminOnly[list[NetworkAttachmentConfig]] = []
     network_mode: AdminOnly[str] = ""
+    volumes_from: AdminOnly[list[str]] = []
 
 
 class NetworkAttachmentSpec(Spec, frozen=True, kw_only=True):

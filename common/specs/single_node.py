@@ -31,6 +31,18 @@ def referenced_service(mode: str) -> str:
     return mode.removeprefix(SERVICE_PREFIX) if mode.startswith(SERVICE_PREFIX) else ""
 
 
+def split_volume_source(entry: str) -> tuple[str, str]:
+    """Split an entry of `volumes_from` into `service:NAME` or `container:NAME`, and its access mode or ""."""
+    kind, _, rest = entry.partition(":")
+    name, _, access = rest.partition(":")
+    return f"{kind}:{name}", access
+
+
+def is_valid_volume_source(entry: str) -> bool:
+    source, access = split_volume_source(entry)
+    return is_shared_mode(source) and not source.endswith(":") and access in ("", "ro", "rw")
+
+
 def list_single_node_settings(spec: ServiceSpec) -> Iterator[SingleNodeSetting]:
     container = spec.task_template.container_spec or ContainerSpec()
     for network in container.local_networks:
@@ -40,3 +52,5 @@ def list_single_node_settings(spec: ServiceSpec) -> Iterator[SingleNodeSetting]:
             yield SingleNodeSetting(
                 key, mode, _NETWORK_ALTERNATIVE if key == "network_mode" else "use host or remove the key"
             )
+    for entry in container.volumes_from:
+        yield SingleNodeSetting("volumes_from", entry, "list the volumes in both services")

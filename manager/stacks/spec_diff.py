@@ -43,6 +43,7 @@ _COMPOSE_NAMES = {
     f"{_CONTAINER_PREFIX}DeviceRequests": "devices",
     f"{_CONTAINER_PREFIX}Links": "links",
     f"{_CONTAINER_PREFIX}NetworkMode": "network_mode",
+    f"{_CONTAINER_PREFIX}VolumesFrom": "volumes_from",
     f"{_CONTAINER_PREFIX}LocalNetworks": "networks",
     f"{_TASK_PREFIX}Networks": "networks",
     f"{_TASK_PREFIX}LogDriver": "logging",

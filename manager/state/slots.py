@@ -200,9 +200,6 @@ def new_task(
     With `ready`, the task waits for its predecessor before it runs. A job's task belongs to `run` and uses that run's spec
     version.
     """
-    job = is_job(service)
-    ready = ready or awaits_dependencies(service)
-    running = TaskState.COMPLETE if job else TaskState.RUNNING
     version = Version(index=run.spec_version) if run else version
     return Task(
         id=id,
@@ -211,10 +208,20 @@ def new_task(
         node_id=node_id,
         spec_version=version or service.spec_version,
         status=TaskStatus(state=TaskState.NEW, message="created"),
-        desired_state=TaskState.READY if ready else running,
+        desired_state=_initial_desired_state(service, ready=ready),
         name=f"{service.spec.name}.{slot or node_id}.{id}",
         job_iteration=Version(index=run.iteration) if run else None,
     )
+
+
+def _initial_desired_state(service: Service, *, ready: bool) -> TaskState:
+    """A container copies the mounts in `volumes_from` when it is created, so such a task is not prepared before its dependencies."""
+    container = service.spec.task_template.container_spec
+    if awaits_dependencies(service):
+        return TaskState.PENDING if container and container.volumes_from else TaskState.READY
+    if ready:
+        return TaskState.READY
+    return TaskState.COMPLETE if is_job(service) else TaskState.RUNNING
 
 
 def task_lifecycle_changed(change: ObjectChange) -> bool:

@@ -13,7 +13,7 @@ from common.model.shared import HealthConfig, Mount
 from common.notation.renamed import MOUNT_LABELS
 from common.notation.signals import parse_catchable_signal
 from common.specs.container_checks import check_isolation, check_single_line
-from common.specs.single_node import is_shared_mode
+from common.specs.single_node import is_shared_mode, is_valid_volume_source
 from common.specs.volume_labels import parse_placement_spec, volume_placement_labels
 from common.specs.volume_placement import is_placeable_volume
 from common.text.image_reference import parse_reference
@@ -212,5 +212,8 @@ def _name_errors(spec: ContainerSpec) -> Iterator[str]:
     for link in spec.links:
         if not _LINK_PATTERN.fullmatch(link):
             yield f"invalid link {link!r}: expected service:alias"
+    for entry in spec.volumes_from:
+        if not is_valid_volume_source(entry):
+            yield f"invalid VolumesFrom entry {entry!r}: expected service:NAME or container:NAME, and optionally :ro or :rw"
     if "" in spec.annotations:
         yield "annotation names cannot be empty"

@@ -110,3 +110,28 @@ def test_services_follow_the_namespaces_of_their_owner(shoald: Daemon, laptop: L
     wait_for_new_owner()
     with pytest.raises(Conflict, match="shop: ipc has ipc: service:shop_db; net has network_mode"):
         check_no_dev(shoald)
+
+
+def test_service_uses_the_volumes_of_another_without_owning_them(laptop: Laptop) -> None:
+    data = {
+        **BUSYBOX,
+        "command": ["sh", "-c", "[ -f /data/id ] || echo $$RANDOM$$RANDOM >/data/id"],
+        "volumes": ["/data"],
+    }
+    completed = {"data": {"condition": "service_completed_successfully"}}
+    laptop.check_out("shop", {"data": data, "web": {**IDLE, "volumes_from": ["data:ro"], "depends_on": completed}})
+    laptop.run("shop", "up", "-d")
+    first = laptop.run("shop", "exec", "-T", "web", "cat", "/data/id")
+    assert not laptop.succeeds("shop", "exec", "-T", "web", "touch", "/data/new")
+
+    laptop.run("shop", "up", "-d", "-V")
+    second = laptop.run("shop", "exec", "-T", "web", "cat", "/data/id")
+    assert second != first
+
+    laptop.check_out("shop", {"data": data, "web": {**IDLE, "volumes": ["/data"]}})
+    laptop.run("shop", "up", "-d")
+    assert laptop.run("shop", "exec", "-T", "web", "ls", "/data") == ""
+    laptop.run("shop", "rm", "-f", "-s", "-v", "web")
+
+    laptop.check_out("shop", {"data": data, "web": {**IDLE, "volumes_from": ["data"]}})
+    assert laptop.run("shop", "run", "--rm", "-T", "web", "cat", "/data/id") == second

@@ -362,3 +362,22 @@ def test_other_nodes_reject_a_shared_namespace(key: str) -> None:
     assert Laptop().up("app", project).changed
     with pytest.raises(DeployRejected, match=f"{key}: service:app_db is not supported because containers may run"):
         Laptop(dev=False).up("app", project)
+
+
+@pytest.mark.parametrize("deploy", [{}, {"update_config": {"failure_action": "rollback"}}])
+def test_task_with_volumes_from_is_prepared_after_its_owner_and_follows_its_updates(deploy: dict[str, Any]) -> None:
+    laptop = Laptop()
+    web = service(deploy=deploy, volumes_from=["db"], depends_on={"db": {"restart": True}})
+    laptop.rejects = lambda task: laptop.image_of(task) == "missing"
+    laptop.up("app", {"db": service("missing"), "web": web})
+    assert [task.node_id for task in laptop.tasks(laptop.named("app_web").id)] == [""]
+
+    seen: set[str] = set()
+    for image, changes in (("first", {}), ("second", {}), ("third", {"command": ["new"]})):
+        laptop.up("app", {"db": service(image), "web": web | changes})
+        (running,) = laptop.running(laptop.named("app_web").id)
+        assert running.id not in seen
+        seen.add(running.id)
+
+    with pytest.raises(DeployRejected, match="volumes_from: service:app_db is not supported"):
+        Laptop(dev=False).up("app", {"db": service(), "web": web})

@@ -20,6 +20,7 @@ from worker.agent.naming import TASK_NAME_LABEL
 from worker.agent.slot_hostname import derive_slot_hostname
 from worker.agent.templates import service_name
 from worker.engine.container.container import SERVICE_LABEL, SERVICE_NAME_LABEL, TASK_LABEL, Container
+from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL, InheritedStorage
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
@@ -74,7 +75,7 @@ class SlotAnonymousVolumes:
         by_path = {(each.labels or {})[MOUNT_PATH_LABEL]: each.name for each in sorted(candidates, key=recency_key)}
         for container in previous[-1:]:
             # A named volume does not count: a failed update that mounted one must not hide the anonymous one from the rollback.
-            volumes = (point for point in container.record.mounts if point.type == "volume")
+            volumes = _list_own_volumes(container)
             by_path |= {point.destination: point.name for point in volumes if self._stays_attached(point.name, task)}
         return by_path
 
@@ -90,6 +91,14 @@ class SlotAnonymousVolumes:
         service, _, number = slot.partition(".")
         matches = (c for c in self._containers.list() if c.labels.get(SERVICE_LABEL) == service)
         return sorted((c for c in matches if c.labels[TASK_NAME_LABEL].split(".")[-2] == number), key=last_run_key)
+
+
+def _list_own_volumes(container: Container) -> list[MountPoint]:
+    """Return the container's volumes, except any that `volumes_from` may have copied from another slot."""
+    volumes = [point for point in container.record.mounts if point.type == "volume"]
+    if container.host_config.volumes_from:
+        return [point for point in volumes if point.anonymous or SLOT_LABEL in point.labels]
+    return volumes
 
 
 def find_moved_volumes(task: Task, placements: Iterable[VolumePlacement]) -> dict[str, str]:

@@ -41,6 +41,7 @@ from worker.agent.start_check import check_container_can_start, waits_for_runnin
 from worker.agent.task_volumes import TaskVolumes
 from worker.agent.templates import build_template_context, task_name
 from worker.agent.unix_sockets import list_socket_mounts
+from worker.agent.volumes_from import resolve_volumes_from
 from worker.agent.web_port import default_web_port
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
@@ -130,6 +131,9 @@ class EngineTaskHost:
         node = describe_local_node(self.settings)
         context = build_template_context(task, node)
         host_config = await with_daemon_socket(translate.host_config(task, context), task, self.settings.socket)
+        if sources := translate.container_spec(task).volumes_from:
+            volumes_from = resolve_volumes_from(sources, self.containers.list())
+            host_config = msgspec.structs.replace(host_config, volumes_from=volumes_from)
         mounts = host_config.mounts or ()
         await self.task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
         inherited = self._slot_volumes.find_inherited_storage(task, assignments)

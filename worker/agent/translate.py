@@ -38,7 +38,7 @@ from worker.agent.shared_namespaces import defer_shared_namespaces
 from worker.agent.templates import TaskTemplateContext, service_name, task_name
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
-_SPECIAL_FIELDS = ("security_opt", "links", "annotations", "device_requests", "network_mode")
+_SPECIAL_FIELDS = ("security_opt", "links", "annotations", "device_requests", "network_mode", "volumes_from")
 # Shoal's extensions to Docker's service spec that map directly to HostConfig fields.
 _PASSTHROUGH_FIELDS = [
     name for name in CONTAINER_EXTENSIONS if name in HostConfig.__struct_fields__ and name not in _SPECIAL_FIELDS

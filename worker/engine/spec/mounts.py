@@ -332,14 +332,18 @@ def _parse_tmpfs(destination: str, text: str) -> MountPoint:
 
 
 def _volumes_from(texts: Iterable[str], mounts_of: Callable[[str], Sequence[MountPoint]]) -> Iterator[MountPoint]:
-    """Yield the non-tmpfs mounts of each CONTAINER[:MODE]. A mount is read-only if MODE is ro or the original is read-only."""
+    """Yield the non-tmpfs mounts of each CONTAINER[:MODE]. A mount is read-only if MODE is ro or the original is read-only.
+
+    The labels stay with the original, because they make its container responsible for the volume.
+    """
     for text in texts:
         container, _, mode = text.partition(":")
         if not container or mode not in ("", "ro", "rw", "z", "Z"):
             raise InvalidArgument(f"invalid volumes-from specification: '{text}'")
         for point in mounts_of(container):
             if point.type != "tmpfs":
-                yield msgspec.structs.replace(point, anonymous=False, copy=False, rw=point.rw and mode != "ro")
+                is_writable = point.rw and mode != "ro"
+                yield msgspec.structs.replace(point, anonymous=False, copy=False, rw=is_writable, labels={})
 
 
 def _anonymous_volumes(volumes: Iterable[str]) -> Iterator[MountPoint]:

@@ -124,6 +124,7 @@ def test_sharing_a_namespace_implies_a_dependency(tmp_path: Path, key: str, fiel
     [
         ("pid: 'service:dbb'", "pid: service 'dbb' is not defined"),
         ("pid: 'service:a'", "pid: must name another service"),
+        ("volumes_from: ['db:odd']", "volumes_from: invalid entry 'db:odd'"),
         ("ipc: 'service:'", "ipc: 'service:' lacks a name"),
         ("network_mode: 'service:db', ports: [80]", "ports: cannot be used with network_mode service:db"),
     ],

@@ -182,6 +182,7 @@ UNSUPPORTED_CASES: dict[str, tuple[Json, str]] = {
     "network_attachment_spec": ({"TaskTemplate": {"NetworkAttachmentSpec": {"ContainerID": "id"}}}, "attachment"),
     "local_networks": (container(LocalNetworks=[{"Target": "shared"}]), "development node"),
     "network_mode": (container(NetworkMode="service:shop_db"), "development node"),
+    "volumes_from": (container(VolumesFrom=["service:shop_db"]), "development node"),
     "cluster_options": (mount(ClusterOptions={}), "cluster"),
     "configs.runtime": (
         container(Configs=[{"ConfigID": "shop_page", "ConfigName": "shop_page", "Runtime": {}}]),

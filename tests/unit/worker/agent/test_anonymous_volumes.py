@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL, VOLUMES_RENEWED_LABEL
 from common.errors import NotFound
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, Version
+from common.model.container import HostConfig
 from common.protocol.wire import Assignments
 from worker.agent.anonymous_volumes import SUPERSEDED_LABEL, SlotAnonymousVolumes
 from worker.agent.translate import task_labels
@@ -84,6 +85,7 @@ class FakeNode:
         container = SimpleNamespace(
             id=id,
             record=record,
+            host_config=HostConfig(),
             labels=task_labels(self.tasks[id]),
             running=True,
             is_alive=True,
