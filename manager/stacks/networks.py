@@ -1,4 +1,4 @@
-"""Plans a stack's networks. A network is never replaced, because tasks on the old and new networks could not connect."""
+"""Plans a stack's networks. Only a development node replaces one, because tasks on the old and new networks cannot connect."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from common.model import Cluster, Network, NetworkSpec
 from common.model.network import ENCRYPTED
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.stacks.object_plan import ObjectDeployPlan
+from manager.stacks.overlay_view import UncommittedChangesView
 from manager.stacks.ownership import is_owned_by_other_stack
 from manager.stacks.plan import DeployPlanStep
-from manager.stacks.spec_diff import diff_structs
+from manager.stacks.spec_diff import FieldChange, diff_structs
 from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
-from manager.store.base import PutObject, StoreView
+from manager.store.base import DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.network import check_network, check_subnets_usable
+from manager.validation.node_policy import is_development_cluster
 
 
 def plan_network(
@@ -28,7 +30,7 @@ def plan_network(
     """Plan one network. `request` is the body of POST /networks/create, and `id` is used if the network is new.
 
     Raises ComposeError if another stack owns a network that is named after this one. An existing network with different settings is
-    also an error, unless `keep` is set. Errors from `check_network` propagate.
+    also an error, unless `keep` is set or a development node replaces it. Errors from `check_network` propagate.
 
     In `compose_mode`, a new network is attachable by default, as with Docker Compose. An existing one keeps its setting.
     """
@@ -39,15 +41,18 @@ def plan_network(
     if compose_mode and "Attachable" not in request:
         spec = replace(spec, attachable=existing is None or existing.spec.attachable)
     if existing is None:
-        spec = with_network_defaults(cluster_settings(view), spec)
-        check_network(view, spec)
-        check_subnets_usable(view, spec)
-        return ObjectDeployPlan(replace(step, action="create"), (PutObject(Network(id=id, spec=spec)),))
+        return ObjectDeployPlan(replace(step, action="create"), (_create_network(view, id, spec),))
     stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
     if owner not in ("", stack) and spec.name.startswith(f"{stack}_"):
         raise ComposeError(
             f"networks.{key}", f"network {spec.name} belongs to stack {owner}: remove it or choose another name"
         )
+    is_replaceable = compose_mode and not keep and owner == stack and is_development_cluster(view)
+    if is_replaceable and (changed := _diff_settings(cluster_settings(view), existing.spec, spec)):
+        return ObjectDeployPlan(
+            replace(step, action="update", fields=changed), _replace_network(view, existing, id, spec)
+        )
+
     desired = replace(existing.spec, labels=spec.labels)
     if not keep:
         _check_same_settings(cluster_settings(view), f"networks.{key}", existing.spec, spec)
@@ -61,26 +66,43 @@ def plan_network(
     return ObjectDeployPlan(replace(step, action="update", fields=fields), (PutObject(updated),))
 
 
+def _create_network(view: StoreView, id: str, spec: NetworkSpec) -> PutObject:
+    spec = with_network_defaults(cluster_settings(view), spec)
+    check_network(view, spec)
+    check_subnets_usable(view, spec)
+    return PutObject(Network(id=id, spec=spec))
+
+
+def _replace_network(view: StoreView, old: Network, id: str, spec: NetworkSpec) -> tuple[DeleteObject, PutObject]:
+    """The new network can take the old one's subnet. manager/stacks/replaced_networks.py takes care of its users."""
+    remaining = UncommittedChangesView(view)
+    remaining.delete(old)
+    return DeleteObject(old), _create_network(remaining, id, spec)
+
+
 def _check_same_settings(cluster: Cluster, path: str, existing: NetworkSpec, requested: NetworkSpec) -> None:
-    """Raise ComposeError if the existing network differs from the request in a setting that it did not inherit from the cluster."""
     if ENCRYPTED in requested.options and ENCRYPTED not in existing.options:
         raise ComposeError(
             path,
             f"network {existing.name} already exists without encryption: encrypt all networks with "
             "`shoal swarm update --data-path-encryption=on`, choose another name or remove the stack first",
         )
-    if cluster.data_path_encryption or existing.options.get(ENCRYPTED) == INHERITED:
-        requested = requested.with_encryption(existing.options.get(ENCRYPTED))
-    if cluster.default_ipv6 and requested.enable_ipv6 is None:
-        requested = replace(requested, enable_ipv6=existing.enable_ipv6)
-
-    if changed := diff_structs(_comparable_settings(existing), _comparable_settings(requested)):
+    if changed := _diff_settings(cluster, existing, requested):
         summary = ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changed)
         raise ComposeError(
             path,
             f"network {existing.name} already exists with different settings ({summary}) that cannot be changed in "
             "place: choose another name or remove the stack first",
         )
+
+
+def _diff_settings(cluster: Cluster, existing: NetworkSpec, requested: NetworkSpec) -> list[FieldChange]:
+    """Return the differences in the settings that the existing network did not inherit from the cluster."""
+    if cluster.data_path_encryption or existing.options.get(ENCRYPTED) == INHERITED:
+        requested = requested.with_encryption(existing.options.get(ENCRYPTED))
+    if cluster.default_ipv6 and requested.enable_ipv6 is None:
+        requested = replace(requested, enable_ipv6=existing.enable_ipv6)
+    return diff_structs(_comparable_settings(existing), _comparable_settings(requested))
 
 
 def _with_requested_encryption(existing: NetworkSpec, requested: NetworkSpec) -> NetworkSpec:

@@ -48,6 +48,7 @@ from manager.stacks.project_directories import keep_foreign_services, record_pro
 from manager.stacks.project_paths import nest_project_volumes
 from manager.stacks.removed_services import record_removed_services
 from manager.stacks.renames import with_rename_fallbacks
+from manager.stacks.replaced_networks import find_blocked_replacements, leave_replaced_networks
 from manager.stacks.reported_notes import record_reported_notes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.rollback import find_migrations, find_skipped_migrations, release_restored_services, without_running
@@ -255,6 +256,7 @@ class _DeployPlanner:
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
         self._plan_services(services, spared)
+        self._finish_network_replacements()
         self.changes = [_without_migration_fallback(self.planned_view, change) for change in self.changes]
         self.changes = with_rename_fallbacks(view, self.planned_view, name, self.changes, vault)
         for change in self.changes:
@@ -265,6 +267,11 @@ class _DeployPlanner:
         self._remove_orphans(Network, translated.networks.values())
         self._remove_orphans(Secret, translated.secrets.values())
         self._remove_orphans(Config, translated.configs.values())
+
+    def _finish_network_replacements(self) -> None:
+        if not self.errors:  # otherwise, a service of the deploy may still name the old network
+            self.errors += find_blocked_replacements(self.planned_view, self.changes)
+        self.changes = leave_replaced_networks(self._view, self.changes)
 
     def _plan_object(self, location: str, make: Callable[..., ObjectDeployPlan], *args: Any) -> None:
         """Plan one object with `make`. Record a failure as an error at `location` in the compose file."""

@@ -60,6 +60,11 @@ def without_fallback(service: Service) -> Service:
     return replace(service, fallback=None)
 
 
+def without_earlier_versions(service: Service) -> Service:
+    """Return the service without a version to return to, because none of them can run anymore."""
+    return replace(service, fallback=None, canary_state=None, previous_spec=None, previous_credentials=b"")
+
+
 def with_finished_update(service: Service) -> Service:
     """Return the service with its current version as the stable one, unless that is a canary, as in a service without tasks."""
     if service.fallback and service.update_status and service.update_status.state == "rollback_completed":

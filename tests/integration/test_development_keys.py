@@ -135,3 +135,18 @@ def test_service_uses_the_volumes_of_another_without_owning_them(laptop: Laptop)
 
     laptop.check_out("shop", {"data": data, "web": {**IDLE, "volumes_from": ["data"]}})
     assert laptop.run("shop", "run", "--rm", "-T", "web", "cat", "/data/id") == second
+
+
+def test_recreated_network_keeps_its_subnet_and_the_data_of_its_services(shoald: Daemon, laptop: Laptop) -> None:
+    services = {
+        "db": {**SERVER, "volumes": ["/data"], "networks": {"default": {"ipv4_address": "10.77.0.9"}}},
+        "web": {**IDLE, "depends_on": ["db"]},
+    }
+    for is_internal in (False, True):
+        network = {"internal": is_internal, "ipam": {"config": [{"subnet": "10.77.0.0/24"}]}}
+        laptop.write("shop/compose.yaml", json.dumps({"services": services, "networks": {"default": network}}))
+        laptop.run("shop", "up", "-d")
+        assert shoald.call_api("/networks/shop_default")["Internal"] == is_internal
+        until(lambda: laptop.succeeds("shop", "exec", "-T", "web", "wget", "-qO-", "db"), "web reaches db")
+        laptop.run("shop", "exec", "-T", "db", "touch", f"/data/{is_internal}")
+    assert laptop.run("shop", "exec", "-T", "db", "ls", "/data").split() == ["False", "True"]

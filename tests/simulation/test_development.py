@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.runtime_policy import COMPOSE_POLICY, DEVELOPMENT_POLICY, SWARM_POLICY, runtime_policy
 from common.errors import Conflict, InvalidArgument
-from common.model import Deployment, Service, Task, TaskState
+from common.model import Deployment, Network, Service, Task, TaskState
 from common.model.stack import ProjectOrigin
 from common.model.task import ContainerStatus
 from common.reasons import Reason
@@ -381,3 +381,33 @@ def test_task_with_volumes_from_is_prepared_after_its_owner_and_follows_its_upda
 
     with pytest.raises(DeployRejected, match="volumes_from: service:app_db is not supported"):
         Laptop(dev=False).up("app", {"db": service(), "web": web})
+
+
+@pytest.mark.parametrize("deploy", [{}, {"update_config": {"failure_action": "rollback"}}])
+@pytest.mark.parametrize("ipam", [{}, {"ipam": {"config": [{"subnet": "10.77.0.0/24"}]}}])
+def test_network_with_new_settings_is_recreated_with_its_services(ipam: dict[str, Any], deploy: dict[str, Any]) -> None:
+    laptop = Laptop()
+    services = {"db": service(deploy=deploy), "web": service(deploy=deploy, depends_on=["db"], **PORT)}
+    services["tool"] = service(networks=["other"])
+    laptop.deploy("app", {"services": services, "networks": {"default": ipam, "other": {}}})
+    before = live_task_ids(laptop)
+
+    internal = {"services": services, "networks": {"default": {**ipam, "internal": True}, "other": {}}}
+    with pytest.raises(
+        DeployRejected, match="must be recreated for its new settings, but is also used by service app_web"
+    ):
+        laptop.deploy("app", internal, only=["db"])
+    laptop.deploy("app", internal)
+
+    (network,) = laptop.view.find(Network, "name", "app_default")
+    assert network.spec.internal
+    for name in ("app_db", "app_web"):
+        (task,) = laptop.running(laptop.named(name).id)
+        assert network.id in {attachment.network_id for attachment in task.networks_attachments}
+    assert live_task_ids(laptop)["app_tool"] == before["app_tool"]
+    assert find_stack(laptop.view, "app").current_revision.status == "succeeded"
+    assert not laptop.deploy("app", internal).changed
+
+    laptop.set_dev(False)
+    with pytest.raises(DeployRejected, match="cannot be changed in place"):
+        laptop.deploy("app", {"services": services, "networks": {"default": ipam, "other": {}}})

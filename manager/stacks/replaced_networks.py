@@ -1,0 +1,58 @@
+"""Moves a deploy's services off the networks that it replaces, which happens only on a development node.
+
+The old network is deleted immediately, so that the new one can have its subnet. Its services therefore start again as if they had been
+stopped, and cannot return to an earlier version.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from common.compose.errors import ComposeError
+from common.model import Network, Node, Service, Task
+from manager.state.references import ReferenceReason, describe_holder, find_references
+from manager.state.slots import NOT_UNBLOCKED, should_task_run, shut_down_task
+from manager.state.stable_version import without_earlier_versions
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
+
+
+def _list_replaced_networks(changes: Sequence[Change]) -> list[Network]:
+    deleted = (change.object for change in changes if isinstance(change, DeleteObject))
+    return [each for each in deleted if isinstance(each, Network)]
+
+
+def find_blocked_replacements(planned: StoreView, changes: Sequence[Change]) -> Iterator[ComposeError]:
+    """Yield an error for each replaced network that a container or a service outside the deploy uses."""
+    for network in _list_replaced_networks(changes):
+        users = [
+            describe_holder(planned, reference)
+            for reference in find_references(planned, "network", network.id)
+            if reference.reason is ReferenceReason.SPEC or isinstance(reference.holder, Node)
+        ]
+        if users:
+            yield ComposeError(
+                "networks",
+                f"network {network.spec.name} must be recreated for its new settings, but is also used by "
+                f"{', '.join(sorted(users))}: deploy all its services together, and remove or disconnect the rest",
+            )
+
+
+def leave_replaced_networks(view: StoreView, changes: Sequence[Change]) -> list[Change]:
+    """Return `changes` with the tasks on replaced networks stopped. `view` is the state before the deploy."""
+    replaced = {network.id for network in _list_replaced_networks(changes)}
+    references = (reference for id in replaced for reference in find_references(view, "network", id))
+    user_ids = {reference.holder.id for reference in references if reference.is_active}
+    written_ids = {change.object.id for change in changes}
+
+    results: list[Change] = []
+    for change in changes:
+        service = change.object
+        if not isinstance(change, PutObject) or not isinstance(service, Service) or service.id not in user_ids:
+            results.append(change)
+            continue
+        results.append(PutObject(replace(without_earlier_versions(service), unblocked_generation=NOT_UNBLOCKED)))
+        tasks = filter(should_task_run, view.find(Task, "service", service.id))
+        results += (shut_down_task(task) for task in tasks if task.id not in written_ids)
+    return results
