@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
-from common.model.task import NetworkUse
+from common.model.task import UNIX_SOCKET_PORT, NetworkUse
 from worker.agent.base import TaskContainerHost
 
 CHECK_INTERVAL = 0.5  # seconds
@@ -32,6 +32,10 @@ class NetworkObservation(NamedTuple):
     ports: Collection[int] = ()
     socket_mounts: tuple[str, ...] = ()
     is_starting: bool = False
+
+    @property
+    def listening_ports(self) -> Collection[int]:
+        return (UNIX_SOCKET_PORT, *self.ports) if self.socket_mounts else self.ports
 
 
 def merge_network_use(known: NetworkUse, seen: NetworkObservation, now: datetime) -> NetworkUse:

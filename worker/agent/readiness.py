@@ -30,6 +30,13 @@ MIN_LISTENING_TIME = timedelta(seconds=5)
 MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = 0.05, 1.0  # seconds
 
 
+def find_unopened_ports(expected: Collection[int], listening: Collection[int]) -> tuple[int, ...]:
+    """Return the closed ones of the `expected` ports, except for ephemeral ports that others have replaced."""
+    closed = sorted(set(expected) - set(listening))
+    has_new_ephemeral_port = any(port >= FIRST_EPHEMERAL_PORT for port in set(listening) - set(expected))
+    return tuple(port for port in closed if port < FIRST_EPHEMERAL_PORT or not has_new_ephemeral_port)
+
+
 @dataclass
 class PortReadiness:
     """Accumulates the port checks of one container start."""
@@ -73,12 +80,6 @@ class PortReadiness:
         if self._elapsed(self.first_check_at) >= min(timeout, MAX_HOLD_TIME):
             return "healthy"
         return self.backend_health(ports, timeout)
-
-    def find_unopened_ports(self, ports: Collection[int]) -> tuple[int, ...]:
-        """Return the closed ones of `ports`, except for ephemeral ports that others have replaced."""
-        closed = sorted(set(ports) - self.open_ports)
-        has_new_ephemeral_port = any(port >= FIRST_EPHEMERAL_PORT for port in self.other_ports)
-        return tuple(port for port in closed if port < FIRST_EPHEMERAL_PORT or not has_new_ephemeral_port)
 
     def describe_backend_wait(self, ports: Collection[int]) -> str:
         port = min(set(ports) - self.open_ports)

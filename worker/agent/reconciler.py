@@ -21,7 +21,7 @@ from common.reasons import Reason
 from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.network_watch import NetworkObservation, merge_network_use
-from worker.agent.readiness import PortReadiness
+from worker.agent.readiness import PortReadiness, find_unopened_ports
 from worker.agent.rules import (
     TrackedTask,
     are_dependencies_assigned,
@@ -176,7 +176,7 @@ class TaskReconciler:
         tracked = self._tasks.get(task_id)
         if tracked is None or tracked.should_stop or tracked.has_own_network_stack:
             return False
-        return tracked.status.state is TaskState.RUNNING and tracked.status.healthy
+        return _is_ready(tracked.status)
 
     def record_closed_ports(self, task_id: str, closed: ClosedPorts | None) -> None:
         if self.has_visible_sockets(task_id) and (tracked := self._tasks[task_id]).status.closed_ports != closed:
@@ -193,6 +193,11 @@ class TaskReconciler:
         merged = merge_network_use(known, seen, now)
         if merged != known:
             self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, network_use=merged))
+
+        unopened = find_unopened_ports(tracked.unverified_ports, seen.listening_ports)
+        tracked.unverified_ports = ()
+        if unopened:
+            self._set_status(task_id, tracked, msgspec.structs.replace(tracked.status, unopened_ports=unopened))
 
     def list_loading_tasks(self) -> list[str]:
         return [task_id for task_id, tracked in self._tasks.items() if tracked.may_be_loading]
@@ -227,11 +232,17 @@ class TaskReconciler:
         return actions
 
     def _set_status(self, task_id: str, tracked: TrackedTask, status: TaskStatus) -> None:
+        if _is_ready(status) and not _is_ready(tracked.status) and not tracked.was_ready:
+            tracked.unverified_ports = tracked.predecessor_ports
         tracked.status = status
-        if status.state is TaskState.RUNNING and status.healthy:
+        if _is_ready(status):
             tracked.was_ready = True
             tracked.readiness = PortReadiness()  # for a restart of the container
         self._status_changes[task_id] = status
+
+
+def _is_ready(status: TaskStatus) -> bool:
+    return status.state is TaskState.RUNNING and status.healthy
 
 
 def _is_same_status(remote: TaskStatus, local: TaskStatus) -> bool:

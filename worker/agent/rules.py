@@ -39,6 +39,7 @@ class TrackedTask:
     is_rejoining: bool = False  # it is being stopped because a namespace that it shares was replaced
     was_ready: bool = False
     has_loaded: bool = False  # see worker/agent/loading_watch.py
+    unverified_ports: tuple[int, ...] = ()  # its `predecessor_ports` when it became ready, until the next scan
     networks: tuple[str, ...] = ()
     files: tuple[str, ...] | None = None  # IDs of the container's secrets and configs; None if unknown
     project_files: dict[str, FilesGeneration] | None = None  # the generations that the host has adopted
@@ -93,11 +94,11 @@ class TrackedTask:
         return tuple(port for port in self.task.backend_ports if port in opened)
 
     @property
-    def unopened_ports(self) -> tuple[int, ...]:
-        """Return the predecessor's ports that were still closed when the wait for them ended."""
-        if self.awaited_ports and not self.route_ports and self.health == "healthy":
-            return self.readiness.find_unopened_ports(self.awaited_ports)
-        return self.status.unopened_ports
+    def predecessor_ports(self) -> tuple[int, ...]:
+        """Return the ports that a task without a route is expected to open."""
+        if self.task is None or self.route_ports or self.has_own_network_stack:
+            return ()
+        return self.task.backend_ports
 
     @property
     def is_unhealthy_despite_listening(self) -> bool:
@@ -444,7 +445,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         ),
         port_status=PortStatus(ports=list(observed.ports)) if observed.ports else None,
         network_use=tracked.status.network_use,
-        unopened_ports=tracked.unopened_ports,
+        unopened_ports=tracked.status.unopened_ports,
         web_port=observed.web_port,
         hostname=hostname_to_report(tracked.task, observed.hostname),
         dns_name=observed.dns_name if tracked.task and tracked.task.networks_attachments else "",

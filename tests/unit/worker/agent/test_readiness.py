@@ -239,14 +239,28 @@ def test_open_ports_are_reported_before_the_task_is_ready_but_not_while_it_stops
     assert not started.status.early_ports
 
 
+@pytest.mark.parametrize("health", ["", "starting"])
 @pytest.mark.parametrize(("opened", "unopened"), [((), (8000, 41000)), ((39000,), (8000,)), ((8000, 39000), ())])
 def test_ready_task_reports_the_earlier_ports_that_it_has_not_opened(
-    opened: tuple[int, ...], unopened: tuple[int, ...]
+    health: str, opened: tuple[int, ...], unopened: tuple[int, ...]
 ) -> None:
-    started = StartedTask(80)
-    started.assign(replace(started.task, route_ports=(), backend_ports=(8000, 41000), backend_ports_optional=True))
+    started = StartedTask(80, health=health, on_unhealthy=CONTINUE)
+    backend = replace(
+        started.task,
+        route_ports=(),
+        backend_ports=(8000, 41000),
+        backend_ports_optional=True,
+        service_annotations={COMPOSE_MODE_LABEL: "true"},
+        networks_attachments=[NetworkAttachment(addresses=["10.0.0.5/24"])],
+    )
+    started.assign(backend)
     started.check()
-    assert not started.status.unopened_ports
-
     started.check(*map(tcp_socket, opened), after=MAX_HOLD_TIME)
-    assert (started.status.healthy, started.status.unopened_ports) == (True, unopened)
+    if health:
+        started.record(started.reconciler.on_container_change("t1", replace(RUNNING, health="healthy"), NOW))
+    assert started.status.healthy
+
+    for ports in (opened, ()):  # a port that closes later has been opened
+        started.reconciler.record_network_use("t1", NetworkObservation(ports), NOW)
+        started.record([])
+        assert started.status.unopened_ports == unopened
