@@ -338,6 +338,7 @@ class WorkerDaemon:
             peer_server=self._peer_server,
             checkup=self._checker.run_checks,
             usage=UsageReporter(self._networks, self._proxy, self._containers, self._sampler),
+            announce_removal=self._node_health.announce_removal,
             lease=self._lease,
             volumes=self._task_volumes,
         )

@@ -371,6 +371,7 @@ class ShutdownProgress(Message, frozen=True, kw_only=True):
 
 
 USAGE_INTERVAL = 300  # seconds
+LOAD_BALANCER_NOTICE_TIME = 30.0  # seconds for which a node serves after its health URL starts to fail
 UsageSample = tuple[float, int, int]
 
 
@@ -447,6 +448,7 @@ class LoadRequest(Message, frozen=True, kw_only=True):
     releases: dict[str, ReleaseMark] = {}
     history_route: str = ""  # requests what no usage report has included yet
     notable_routes: list[str] = []  # requests their latest slow and failed requests
+    announces_removal: bool = False  # makes the node fail its health URL
 
 
 class RequestTotals(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -491,6 +493,7 @@ class LoadReport(Message, frozen=True, kw_only=True):
     totals: dict[str, RequestTotals] = {}  # by route
     history: RouteHistory = {}
     notable: list[NotableRequest] | None = None  # None unless requested, and from 0.5.0
+    fails_health_url: bool = False  # confirms `announces_removal`
 
 
 class Welcome(Message, frozen=True, kw_only=True):

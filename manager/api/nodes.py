@@ -12,9 +12,10 @@ from msgspec.structs import replace
 from common.api import http
 from common.api.filters import QueryFilters
 from common.errors import Conflict, InvalidArgument, NotFound, VersionConflict
-from common.model import Node, NodeSpec
+from common.model import Cluster, Node, NodeSpec
 from common.protocol.node_access import API_HOST_LABEL, is_valid_api_host
 from common.protocol.node_data import DataLossWarnings
+from common.protocol.wire import LOAD_BALANCER_NOTICE_TIME, LoadRequest
 from manager.api import serializers
 from manager.api.base import Endpoints
 from manager.auth.ca import removal
@@ -86,10 +87,12 @@ class NodesApi(Endpoints):
     async def remove(self, request: web.Request) -> web.Response:
         force = http.query_bool(request, "force")
         await self._wait_for_demotion(request)
+        if force:
+            await self._wait_for_load_balancers(request)
 
         def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
             node = self._find_node(view, request)
-            if node.spec.role == "manager" or node.manager_status is not None:
+            if _is_manager(node):
                 raise InvalidArgument(
                     f"node {node.id} is a cluster manager and is a member of the raft cluster. "
                     "It must be demoted to worker before removal"
@@ -115,6 +118,22 @@ class NodesApi(Endpoints):
                     node := self._find_node(self._context.view, request)
                 ).manager_status and node.spec.role == "worker":
                     await anext(events)
+
+    async def _wait_for_load_balancers(self, request: web.Request) -> None:
+        """Make a connected worker fail its health URL, and wait. Once it is removed, its proxy cannot reach the other nodes."""
+        view = self._context.view
+        if not any(cluster.web.health_port for cluster in view.all(Cluster)):
+            return
+        try:
+            node = self._find_node(view, request)
+        except NotFound:  # this manager may lag; the caller repeats the lookup
+            return
+        if _is_manager(node) or node.status.state != "ready":
+            return
+
+        reports = await self._context.dispatcher.query_loads({node.id: LoadRequest(announces_removal=True)})
+        if any(report.fails_health_url for report in reports.values()):
+            await asyncio.sleep(LOAD_BALANCER_NOTICE_TIME)
 
     async def demote_self(self, _: web.Request) -> web.Response:
         """Demote the local node before it leaves the cluster. Refuse if the other managers would lose quorum.
@@ -147,6 +166,10 @@ class NodesApi(Endpoints):
     def _find_node(self, view: StoreView, request: web.Request) -> Node:
         name = request.match_info["id"]
         return require_object(view, Node, self._context.node_id if name == "self" else name)
+
+
+def _is_manager(node: Node) -> bool:
+    return node.spec.role == "manager" or node.manager_status is not None
 
 
 def _check_node_spec(spec: NodeSpec) -> None:

@@ -24,7 +24,13 @@ from worker.agent.agent import TaskAgent
 from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.assignments import AssignmentSequenceGap, AssignmentSet
 from worker.agent.base import AssignmentConsumer, NodeReporter, ObservedContainer, SessionMembership, TaskContainerHost
-from worker.agent.connection import CurrentConnection, ManagerConnection, SessionRefused, connect_to_manager
+from worker.agent.connection import (
+    CurrentConnection,
+    ManagerConnection,
+    NodeRemoved,
+    SessionRefused,
+    connect_to_manager,
+)
 from worker.agent.description import describe_local_node
 from worker.agent.diagnosis import build_doctor_report
 from worker.agent.dialer import SESSION_ERRORS, ManagerDialer
@@ -64,6 +70,7 @@ class ManagerSession:
     peer_server: PeerServer
     checkup: Callable[[bool], Awaitable[Sequence[DoctorFinding]]]  # runs the node's non-network doctor checks
     usage: UsageReporter
+    announce_removal: Callable[[], bool]
     lease: VolumeLease
     volumes: TaskVolumes
 
@@ -153,6 +160,7 @@ class ManagerSession:
             self.metrics.sessions += 1
             self.metrics.connected = True
             self.current.connection = conn
+            self.current.is_node_removed = False
             await self._run_session(conn, agent, processor, dialer)
         except* SESSION_ERRORS as errors:
             self._log_session_end(conn, errors.exceptions[0], node_id)
@@ -166,7 +174,7 @@ class ManagerSession:
         emit = log.warning if isinstance(error, ShoalError) and str(error) != self._last_error else log.info
         self._last_error = str(error)
         if isinstance(error, SessionRefused):
-            self._record_refusal(node_id, self._last_error)
+            self._record_refusal(node_id, error)
         emit("session ended", manager=conn.address, error=self._last_error)
 
     async def _connect(self, address: str, timeout: float) -> ManagerConnection:
@@ -183,13 +191,14 @@ class ManagerSession:
         try:
             return await connect_to_manager(address, hello, self.membership.client_context(), timeout)
         except SessionRefused as error:
-            self._record_refusal(hello.node_id, error.message)
+            self._record_refusal(hello.node_id, error)
             raise
 
-    def _record_refusal(self, node_id: str, reason: str) -> None:
+    def _record_refusal(self, node_id: str, error: SessionRefused) -> None:
         """Record a refusal, unless the node's ID has changed since the attempt."""
         if node_id == self.membership.node_id:
-            self.membership.set_session_refusal(reason)
+            self.membership.set_session_refusal(error.message)
+            self.current.is_node_removed |= isinstance(error, NodeRemoved)
 
     def _describe_node(self) -> NodeDescription:
         if self.membership.data_path_address() != self._data_path:
@@ -267,7 +276,10 @@ class ManagerSession:
             raise AssignmentSequenceGap("this node's assignments differ from the manager's")
 
     async def _handle_load_request(self, request: wire.LoadRequest, conn: ManagerConnection) -> None:
-        await conn.send(await self.usage.measure_load(request))
+        report = await self.usage.measure_load(request)
+        if request.announces_removal:
+            report = replace(report, fails_health_url=self.announce_removal())
+        await conn.send(report)
 
     def _handle_message(
         self, message: wire.FromManager, processor: AssignmentProcessor, logs: TaskLogSender, dialer: ManagerDialer

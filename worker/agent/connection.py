@@ -39,6 +39,10 @@ class SessionRefused(Unavailable):
     """Signals that the cluster rejects this node, so trying another manager will not help."""
 
 
+class NodeRemoved(SessionRefused):
+    """Signals that this node is no longer a member of the cluster."""
+
+
 class ManagerConnection:
     """Represents an established session.
 
@@ -186,6 +190,7 @@ class CurrentConnection:
     """Holds the session's connection, if there is one, so that other components can observe it."""
 
     connection: ManagerConnection | None = None
+    is_node_removed = False  # until the next session
 
     def is_responsive(self) -> bool:
         return self.connection is not None and self.connection.is_responsive
@@ -226,7 +231,7 @@ async def _open_websocket(
         )
     except aiohttp.WSServerHandshakeError as error:
         if error.status == 403:
-            raise SessionRefused(
+            raise NodeRemoved(
                 'this node was removed from the cluster: run "docker swarm leave --force", then "docker swarm join" to rejoin'
             ) from None
         raise Unavailable(f"the manager rejected the connection with status {error.status}") from None

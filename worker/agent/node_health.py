@@ -7,6 +7,7 @@ and take the other sites down too.
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -15,7 +16,7 @@ from typing import TypeVar
 import structlog
 
 from common.model import TaskState
-from common.protocol.wire import Assignments, ServiceEndpoint
+from common.protocol.wire import LOAD_BALANCER_NOTICE_TIME, Assignments, ServiceEndpoint
 from common.text.addresses import join_host_port
 from worker.agent.connection import CurrentConnection
 from worker.engine.container.container import SERVICE_LABEL, Container
@@ -26,7 +27,7 @@ from worker.storage.fencing.isolation import is_host_reachable
 POLL_INTERVAL = 2.0  # seconds
 MAX_PROBES = 10  # concurrent, to randomly chosen tasks or nodes
 HANDSHAKE_ATTEMPTS = 3
-LOAD_BALANCER_NOTICE_TIME = 30.0  # seconds; below EVACUATION_TIMEOUT, so it does not extend the longest shutdown
+REMOVAL_TIMEOUT = 2 * LOAD_BALANCER_NOTICE_TIME  # seconds after which an announced removal counts as interrupted
 
 T = TypeVar("T")
 
@@ -55,6 +56,7 @@ class NodeHealthMonitor:
         self._changed = asyncio.Event()
         self._is_shutting_down = False
         self._is_leaving = False
+        self._removal_deadline = -math.inf
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
         self._assignments = assignments
@@ -63,6 +65,12 @@ class NodeHealthMonitor:
     def report_shutdown(self) -> None:
         self._is_shutting_down = True
         self._health.set_state(NodeHealth.SHUTTING_DOWN)
+
+    def announce_removal(self) -> bool:
+        """Fail the URL, because a manager is about to remove this node. Return whether it has one."""
+        self._removal_deadline = asyncio.get_running_loop().time() + REMOVAL_TIMEOUT
+        self._health.set_state(NodeHealth.SHUTTING_DOWN)
+        return bool(self._health.port)
 
     @asynccontextmanager
     async def announce_leave(self) -> AsyncIterator[None]:
@@ -74,6 +82,7 @@ class NodeHealthMonitor:
             yield
         finally:
             self._is_leaving = False
+            self._removal_deadline = -math.inf  # the node may join again
 
     async def wait_for_load_balancers(self) -> None:
         """Give load balancers time to notice the failing URL, for as long as there is another node that they can use."""
@@ -95,8 +104,14 @@ class NodeHealthMonitor:
 
     async def check(self) -> None:
         can_serve = await self._can_serve()
-        if not (self._is_shutting_down or self._is_leaving):
+        if self._is_departing():
+            self._health.set_state(NodeHealth.SHUTTING_DOWN)
+        else:
             self._health.set_state(NodeHealth.OK if can_serve else NodeHealth.ISOLATED)
+
+    def _is_departing(self) -> bool:
+        awaits_removal = asyncio.get_running_loop().time() < self._removal_deadline
+        return self._is_shutting_down or self._is_leaving or awaits_removal or self._current.is_node_removed
 
     async def _can_serve(self) -> bool:
         if self._has_remote_manager():
@@ -111,6 +126,8 @@ class NodeHealthMonitor:
         return await self._reaches_any_task(endpoints) or await self._reaches_any_host(hosts)
 
     async def _is_connected(self) -> bool:
+        if self._current.is_node_removed:
+            return False
         return self._has_remote_manager() or await self._reaches_any_host(self._list_other_hosts())
 
     def _list_other_hosts(self) -> set[str]:

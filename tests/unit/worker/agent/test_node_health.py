@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from common.model import Task, TaskState, WebRoute
-from common.protocol.wire import Assignments, Backend, Peer, ServiceEndpoint
+from common.protocol.wire import LOAD_BALANCER_NOTICE_TIME, Assignments, Backend, Peer, ServiceEndpoint
 from tests.harness import virtual_time
 from worker.agent.connection import CurrentConnection
-from worker.agent.node_health import LOAD_BALANCER_NOTICE_TIME, NodeHealthMonitor
+from worker.agent.node_health import REMOVAL_TIMEOUT, NodeHealthMonitor
 from worker.engine.container.container import SERVICE_LABEL
 from worker.network.liveness.losses import TaskAddress
 from worker.proxy.health import NodeHealth
@@ -34,6 +34,7 @@ def create_monitor(
     requires: tuple[str, ...] = (),
     neighbors: tuple[str, ...] = (),
     port: int = 8404,
+    is_removed: bool = False,
 ) -> NodeHealthMonitor:
     async def find_unreachable(addresses: set[TaskAddress]) -> set[TaskAddress]:
         return {each for each in addresses if each.address not in reachable}
@@ -41,15 +42,20 @@ def create_monitor(
     async def probe_host(address: str) -> bool:
         return address.removesuffix(":7946") in ("own", *reachable)
 
+    def record_change(state: NodeHealth) -> None:
+        if state not in states[-1:]:
+            states.append(state)
+
     current = CurrentConnection()
     current.connection = SimpleNamespace(address=manager, is_responsive=True) if manager else None
+    current.is_node_removed = is_removed
     labels = {SERVICE_LABEL: "other" if container == "unrouted" else "shop"}
     local = SimpleNamespace(running=bool(container), suspended=container == "suspended", labels=labels)
     containers = [
         local,
         *(SimpleNamespace(running=True, suspended=False, labels={SERVICE_LABEL: id}) for id in neighbors),
     ]
-    health = SimpleNamespace(set_state=states.append, port=port)
+    health = SimpleNamespace(set_state=record_change, port=port)
     monitor = NodeHealthMonitor(health, lambda: "own", current, lambda: containers, find_unreachable, 7946, probe_host)
 
     routes = [WebRoute(host="shop.example.com")] if has_route else []
@@ -145,3 +151,35 @@ def test_only_a_connected_node_waits_for_load_balancers_before_it_leaves(situati
 
     virtual_time.run(leave)
     assert states == [NodeHealth.SHUTTING_DOWN, NodeHealth.OK]
+
+
+def test_announced_removal_fails_the_url_until_it_counts_as_interrupted() -> None:
+    states: list[NodeHealth] = []
+    monitor = create_monitor(states, manager="10.0.0.1:2377")
+
+    async def announce(_: asyncio.AbstractEventLoop) -> None:
+        assert monitor.announce_removal()
+        await asyncio.sleep(LOAD_BALANCER_NOTICE_TIME + 1)
+        await monitor.check()
+        assert states == [NodeHealth.SHUTTING_DOWN]
+
+        await asyncio.sleep(REMOVAL_TIMEOUT)
+        await monitor.check()
+
+    virtual_time.run(announce)
+    assert states == [NodeHealth.SHUTTING_DOWN, NodeHealth.OK]
+
+
+def test_removed_node_fails_the_url_and_leaves_without_another_wait() -> None:
+    states: list[NodeHealth] = []
+    monitor = create_monitor(states, container="running", reachable=("other",), is_removed=True)
+
+    async def leave(loop: asyncio.AbstractEventLoop) -> None:
+        await monitor.check()
+        assert states == [NodeHealth.SHUTTING_DOWN]
+
+        started_at = loop.time()
+        async with monitor.announce_leave():
+            assert loop.time() == started_at
+
+    virtual_time.run(leave)
