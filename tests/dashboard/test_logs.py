@@ -25,6 +25,8 @@ echo '{"level":"error","msg":"no answer of <b>db</b>","status":500}'
 echo '{"level":"info","msg":"served","status":200}'
 sleep 100000"""
 
+RESIZE_ON_KEY = "log => log.addEventListener('keydown', () => { log.style.maxHeight = '300px'; })"
+
 INITIAL_ROUTE = "logs"  # opened by the `page` fixture
 
 
@@ -159,6 +161,7 @@ def test_long_log_is_virtualized_and_keeps_scroll_position(page: Page) -> None:
     expect(page.locator(".logs-line[data-line]").last).to_contain_text("60000")
     assert page.locator(".logs-line").count() < 150
     log = page.get_by_role("region", name="Log")
+    log.evaluate(RESIZE_ON_KEY)  # like new lines, a resize makes the view restore its position
     log.press("Home")
     expect(button(page, "Jump to latest")).to_be_visible()
     first = page.locator(".logs-line[data-line='0']")

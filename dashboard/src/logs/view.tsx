@@ -130,6 +130,14 @@ export function LogView({
     onScroll();
   };
 
+  // The browser would animate these keys, and restoring the position after new lines or a resize cancels an animation.
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.shiftKey || event.altKey || !["Home", "End"].includes(event.key)) return;
+    event.preventDefault();
+    container.current!.scrollTop = event.key === "Home" ? 0 : totalHeight;
+    onScroll();
+  };
+
   useEffect(() => {
     if (jumpTarget && lines.includes(jumpTarget.line)) goTo(jumpTarget.line);
   }, [jumpTarget]);
@@ -178,6 +186,7 @@ export function LogView({
         aria-label="Log"
         tabIndex={0}
         onScroll={onScroll}
+        onKeyDown={onKeyDown}
         onClick={({ target }) => {
           const field = target instanceof Element && target.closest(".field")?.textContent;
           if (field && getSelection()?.isCollapsed) onFilterField(field);
