@@ -67,7 +67,8 @@ def main() -> Iterator[BenchResult]:
             yield _compare_rates(daemon, "web_new_per_s", "-c8", "-n60")
             yield _compare_rates(daemon, "web_100_kb_per_s", "-k", "-c8", "-n400", path="large")
 
-        with _run_previous_release() as previous:
+        with run_source_tree(install_release(PREVIOUS_RELEASE) / "source") as (client, previous):
+            _deploy_site(client, previous)
             yield from _compare_releases(daemon, previous, "web_get")
             yield from _compare_releases(daemon, previous, "web_post", "-p", str(directory / "form"))
 
@@ -87,14 +88,13 @@ def _deploy_site(client: ApiClient, daemon: Daemon) -> Path:
 
 
 @contextmanager
-def _run_previous_release() -> Iterator[Daemon]:
-    source = install_release(PREVIOUS_RELEASE) / "source"
+def run_source_tree(source: Path) -> Iterator[tuple[ApiClient, Daemon]]:
+    """Run the daemon of a source tree, with the tasks' image."""
     with create_daemon(start=False, new=True) as daemon:
         daemon.start(env={"PYTHONPATH": str(source)}, through=("env", f"--chdir={source}"))
         with closing(ApiClient(daemon.socket)) as client:
             client.load_image(busybox_archive())
-            _deploy_site(client, daemon)
-        yield daemon
+            yield client, daemon
 
 
 def _compare_releases(current: Daemon, previous: Daemon, name: str, *options: str) -> Iterator[BenchResult]:

@@ -5,17 +5,15 @@ from __future__ import annotations
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.client import ApiClient, poll_until
+from bench.client import poll_until
 from bench.figure import BenchResult, interleaved_medians
-from bench.web import HOST, SHOAL_PORT, is_serving, proxy_cpu_nanoseconds, request_rate, service_spec
+from bench.web import HOST, SHOAL_PORT, is_serving, proxy_cpu_nanoseconds, request_rate, run_source_tree, service_spec
 from tests.harness.daemon import Daemon
-from tests.harness.daemon import daemon as create_daemon
-from tests.harness.images import busybox_archive
 from tests.harness.release import install_release
 from worker.proxy.local_ca import make_placeholder_certificate
 
@@ -51,8 +49,7 @@ def main() -> Iterator[BenchResult]:
 
 @contextmanager
 def _run_site(source: Path) -> Iterator[Site]:
-    with create_daemon(start=False, new=True) as daemon:
-        daemon.start(env={"PYTHONPATH": str(source)}, through=("env", f"--chdir={source}"))
+    with run_source_tree(source) as (client, daemon):
         directory = daemon.directory / "bench"
         directory.mkdir()
         (directory / "form").write_text("order=1")
@@ -62,11 +59,9 @@ def _run_site(source: Path) -> Iterator[Site]:
         spec = service_spec(directory)
         spec["Mode"] = {"Replicated": {"Replicas": 1}}
         spec["Web"].append({"Host": HOST, "Path": "/secure", "Port": 8443, "Protocol": "https"})
-        with closing(ApiClient(daemon.socket)) as client:
-            client.load_image(busybox_archive())
-            client.post("/services/create", spec)
-            poll_until(lambda: is_serving(daemon, SHOAL_PORT))
-            (task,) = client.get("/tasks")
+        client.post("/services/create", spec)
+        poll_until(lambda: is_serving(daemon, SHOAL_PORT))
+        (task,) = client.get("/tasks")
         yield Site(daemon, task["Status"]["ContainerStatus"]["PID"])
 
 
