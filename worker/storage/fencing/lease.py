@@ -86,6 +86,7 @@ class VolumeLease:
         self.leased_volumes: Mapping[str, VolumePlacement] = {}  # placements that could fail over from this node
         self.has_leased_volumes = asyncio.Event()
         self._has_replicas = False  # whether this node is the primary of any replicated volume
+        self._awaits_move = False  # whether a volume is moving here; its task must not wait for the first ack
         self._confirmed = False  # whether a manager has sent the placements
         self._suspended: dict[str, _SuspendedWriter] = {}  # by container ID
         # The previous daemon's lease starts, by cgroup. They differ if the replica nodes renewed only some of the volumes.
@@ -113,6 +114,7 @@ class VolumeLease:
         self.placements = {placement.spec.name: placement for placement in placements}
         before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
         self._has_replicas = any(p.replicas and p.primary == self._node_id() for p in self.placements.values())
+        self._awaits_move = any(p.move_target == self._node_id() for p in self.placements.values())
         if self.leased_volumes:
             self.has_leased_volumes.set()
         else:
@@ -127,7 +129,7 @@ class VolumeLease:
 
         Once started, the lease is renewed even while no volume needs it, so that it is still valid if a volume gains a replica later.
         """
-        needs_ack = self._has_replicas or self._suspended or self.lease_clock.last_acked_heartbeat
+        needs_ack = self._has_replicas or self._awaits_move or self._suspended or self.lease_clock.last_acked_heartbeat
         return self._clock() if needs_ack else 0.0
 
     def record_leader_ack(self, sent_at: float) -> None:

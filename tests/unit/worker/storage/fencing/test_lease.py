@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from common.errors import Unavailable
 from common.model.container import ContainerConfig
@@ -164,6 +165,15 @@ async def test_heartbeats_carry_a_timestamp_only_with_replicated_volumes(harness
     assert harness.lease.heartbeat_timestamp() == 1000.0
     harness.lease.set_desired([make_volume_placement("cache", replicas=())])
     assert harness.lease.heartbeat_timestamp() == 0.0
+
+
+async def test_target_of_a_move_starts_its_lease_before_the_cutover(harness: LeaseHarness) -> None:
+    own = make_volume_placement("data")
+    replica = replace(own, primary="other", replicas=[own.primary])
+    harness.lease.set_desired([replica])
+    assert harness.lease.heartbeat_timestamp() == 0.0
+    harness.lease.set_desired([replace(replica, move_target=own.primary)])
+    assert harness.lease.heartbeat_timestamp() == 1000.0
 
 
 async def test_started_lease_is_still_renewed_without_replicated_volumes(harness: LeaseHarness) -> None:
