@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from common.model import WebRoute
 from worker.proxy import log_records
 from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.protocols import reuses_connections
 from worker.proxy.version import FULL_SUPPORT_VERSION, HAProxyVersion
 
 FILTER_DECLARATION = "  filter lua.no_response"
@@ -22,11 +23,6 @@ IS_FILTERED = "{ var(txn.filtered) -m bool }"
 IS_GRPC = "{ req.hdr(content-type),field(1,+;) -m str application/grpc }"
 _FIRST_UNFILTERED_VERSION = HAProxyVersion(2, 8)
 _IMPLICIT_FILTER_KEYWORDS = {"compression", "cache-use", "cache-store", "use-fcgi-app"}
-
-
-def reuses_connections(route: WebRoute) -> bool:
-    """Return whether the route's unsafe requests reuse connections to its tasks."""
-    return route.protocol in ("https", "h2c")
 
 
 def is_needed(plan: ProxyConfigPlan) -> bool:

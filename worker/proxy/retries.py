@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from common.model import WebRoute
 from worker.proxy import quoting, response_filter
 from worker.proxy.plan import ProxyConfigPlan
+from worker.proxy.protocols import HTTP2_PROTOCOL_OPTIONS, reuses_connections
 from worker.proxy.version import HAProxyVersion
 
 MAX_RETRIES = 3
@@ -25,7 +26,6 @@ _POOL_NAME_VERSION = HAProxyVersion(3, 0)  # earlier versions use the SNI as the
 _REQUIRE_NEW_CONNECTION = "set-var(txn.pool) uuid,regsub(^,%00),url_dec"
 MARK_LAST_ATTEMPT = "set-var(txn.last_attempt_at) date(0,ms)"
 _MAX_SMALL_BODY_SIZE = 16384  # bytes; one TLS record
-_HTTP2_PROTOCOL_OPTIONS = {"h2c": "proto h2", "https": "ssl verify none alpn h2,http/1.1"}
 _MAX_IDLE_HTTP2_CONNECTIONS = 64  # per task; HTTP/2 has no "Connection: close", so used connections stay in the pool
 
 
@@ -33,7 +33,7 @@ def retry_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     """Yield a backend's rules. They must follow every rule that can wait."""
     yield "  acl is_retryable method GET HEAD OPTIONS"
     yield "  http-request disable-l7-retry if !is_retryable"
-    if not response_filter.reuses_connections(route):
+    if not reuses_connections(route):
         yield from _new_connection_rules()
     yield from _no_response_rules(plan, route)
     yield from _last_retry_rules()
@@ -54,7 +54,7 @@ def _no_response_rules(plan: ProxyConfigPlan, route: WebRoute) -> Iterator[str]:
     # The action cannot run after an interim response, so the proxy sends "100 Continue" instead of the task. Later versions do not
     # need the action on a new connection.
     expects_continue = "!is_retryable !{ http_first_req } { req.hdr(expect) -m found }"
-    if plan.haproxy_version < _POOL_NAME_VERSION or response_filter.reuses_connections(route):
+    if plan.haproxy_version < _POOL_NAME_VERSION or reuses_connections(route):
         yield f"  http-request wait-for-body time 5m at-least 1 if {expects_continue}"
 
     for status, id in route.errors.items():
@@ -83,8 +83,8 @@ def _last_retry_rules() -> Iterator[str]:
 def http_server_options(route: WebRoute, version: HAProxyVersion) -> str:
     """Return the options that select the protocol and the connection pool of a route's servers."""
     options = []
-    if route.protocol in _HTTP2_PROTOCOL_OPTIONS:
-        options.append(_HTTP2_PROTOCOL_OPTIONS[route.protocol])
+    if route.protocol in HTTP2_PROTOCOL_OPTIONS:
+        options.append(HTTP2_PROTOCOL_OPTIONS[route.protocol])
         options.append(f"pool-max-conn {_MAX_IDLE_HTTP2_CONNECTIONS}")
 
     pool_name = "var(txn.host),concat(,txn.pool)" if route.protocol == "https" else "var(txn.pool)"
