@@ -14,6 +14,7 @@ from tests.harness.failing_task import CLOSED, HOST, TASK_ADDRESS, FailingTask, 
 from tests.harness.webproxy import LOOPBACK_ADDRESS, PORT, ProxyTestbed, proxy_testbed, service
 from worker.proxy.local_ca import make_placeholder_certificate
 from worker.proxy.retries import MAX_RETRIES
+from worker.proxy.version import check_haproxy_version
 
 each_http_version = pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 
@@ -139,6 +140,9 @@ async def test_unsafe_request_reuses_a_tls_connection_and_runs_once(
 async def test_interrupted_upload_to_a_tls_task_runs_once(
     testbed: ProxyTestbed, task: FailingTask, tls_server_names: list[str | None], version: str
 ) -> None:
+    if version == "--http1.1" and await check_haproxy_version() >= (3, 0):
+        pytest.skip("HAProxy may keep the client's connection until it times out, and cannot exit before that")
+
     upload = testbed.directory / "upload"
     upload.write_bytes(bytes(20 << 20))
     await send(version, "/", "/", f"/reset -T{upload}")
