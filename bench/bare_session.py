@@ -59,6 +59,7 @@ class BareSession(ManagerSession):
             peer_server=_stub(address="", wait_for_address=_skip, apply_update=_ignore),
             checkup=_no_findings,
             usage=_stub(run=_skip, send_reports=_skip, measure_load=_report_no_load),
+            announce_removal=lambda: False,
             lease=_stub(
                 run=_skip,
                 recover=_ignore,
