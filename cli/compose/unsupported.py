@@ -34,6 +34,7 @@ ALTERNATIVES = {
     "run --quiet": "use `shoal compose --progress quiet run`",
     "run -q": "use `shoal compose --progress quiet run`",
     "run --quiet-build": "use `shoal compose --progress quiet run`",
+    "up --menu": "remove it; pass --watch to start in watch mode",
     "wait --down-project": "run `shoal compose down` afterward",
 }
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from cli.api.client import DaemonClient
@@ -24,15 +25,36 @@ def stream_logs(
     tty: bool = False,
 ) -> None:
     """Print the log stream at `path` until it ends, with prefixes from `prefixer`. `tty` means that the stream is not multiplexed."""
+    output = read_log_stream(client, path, query, tty=tty)
+    if prefixer is None:
+        for stream, payload in output:
+            write_frame_to_stdio(stream, payload)
+        return
+    for stream, line in split_log_lines(output):
+        prefixed = _add_prefix(line, prefixer, details=details, timestamps=bool(query.get("timestamps")))
+        write_frame_to_stdio(stream, prefixed + b"\n")
+
+
+def read_log_stream(
+    client: DaemonClient, path: str, query: dict[str, Any], *, tty: bool
+) -> Iterator[tuple[int, bytes]]:
+    """Yield (stream, payload) until the log ends."""
+    decoder = StdioFrameDecoder()
     with client.stream("GET", path, query=query) as response:
-        writer, decoder = (
-            PrefixedLogWriter(prefixer, details=details, timestamps=bool(query.get("timestamps"))),
-            StdioFrameDecoder(),
-        )
         for chunk in response.chunks():
-            for stream, payload in [(STDOUT, chunk)] if tty else decoder.feed(chunk):
-                writer.write(stream, payload)
-        writer.flush()
+            yield from [(STDOUT, chunk)] if tty else decoder.feed(chunk)
+
+
+def split_log_lines(output: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
+    """Yield (stream, line) without the newline. An unterminated line follows at the end."""
+    partial_lines: dict[int, bytes] = {}
+    for stream, payload in output:
+        *lines, rest = (partial_lines.pop(stream, b"") + payload).split(b"\n")
+        for line in lines:
+            yield stream, line
+        if rest:
+            partial_lines[stream] = rest
+    yield from partial_lines.items()
 
 
 class LogPrefixer:
@@ -69,38 +91,14 @@ class LogPrefixer:
         return self._task_names.get(task, "")
 
 
-class PrefixedLogWriter:
-    """Writes log lines with their prefixes. Input lines are [TIMESTAMP ]DETAILS TEXT, with comma-separated key=value details."""
-
-    def __init__(self, prefixer: LogPrefixer | None, *, details: bool, timestamps: bool) -> None:
-        self._prefixer = prefixer
-        self._details = details
-        self._timestamps = timestamps
-        self._partial_lines: dict[int, bytes] = {}
-
-    def write(self, stream: int, payload: bytes) -> None:
-        if self._prefixer is None:
-            write_frame_to_stdio(stream, payload)
-            return
-        *lines, rest = (self._partial_lines.pop(stream, b"") + payload).split(b"\n")
-        for line in lines:
-            write_frame_to_stdio(stream, self._add_prefix(line) + b"\n")
-        if rest:
-            self._partial_lines[stream] = rest
-
-    def flush(self) -> None:
-        for stream, rest in self._partial_lines.items():
-            write_frame_to_stdio(stream or STDOUT, self._add_prefix(rest) + b"\n")
-        self._partial_lines.clear()
-
-    def _add_prefix(self, line: bytes) -> bytes:
-        assert self._prefixer is not None
-        timestamp = b""
-        if self._timestamps:
-            timestamp, _, line = line.partition(b" ")
-            timestamp += b" "
-        raw, _, text = line.partition(b" ")
-        details = parse_log_details(raw.decode(errors="replace"))
-        others = [f"{k}={v}" for k, v in details.items() if k and not k.startswith(SWARM_DETAIL_PREFIX)]
-        extra = f"{','.join(others)} ".encode() if self._details and others else b""
-        return timestamp + self._prefixer.prefix(details).encode() + extra + text
+def _add_prefix(line: bytes, prefixer: LogPrefixer, *, details: bool, timestamps: bool) -> bytes:
+    """Prefix a line of the form [TIMESTAMP ]DETAILS TEXT, whose details are comma-separated key=value pairs."""
+    timestamp = b""
+    if timestamps:
+        timestamp, _, line = line.partition(b" ")
+        timestamp += b" "
+    raw, _, text = line.partition(b" ")
+    parsed = parse_log_details(raw.decode(errors="replace"))
+    others = [f"{k}={v}" for k, v in parsed.items() if k and not k.startswith(SWARM_DETAIL_PREFIX)]
+    extra = f"{','.join(others)} ".encode() if details and others else b""
+    return timestamp + prefixer.prefix(parsed).encode() + extra + text

@@ -16,7 +16,7 @@ Task = dict[str, Any]
 def select_replica_tasks(tasks: Iterable[Task]) -> list[Task]:
     """Return each slot's running tasks or, if there are none, its newest task that has a container. Sorted by slot."""
     slots: dict[tuple[str, int, str], list[Task]] = {}
-    for task in sorted(filter(_has_container, tasks), key=lambda task: task["CreatedAt"]):
+    for task in sorted(filter(has_container, tasks), key=lambda task: task["CreatedAt"]):
         number = task.get("Slot") or 0
         node = "" if number else task.get("NodeID", "")
         slots.setdefault((task["ServiceID"], number, node), []).append(task)
@@ -42,5 +42,5 @@ def find_replica_tasks(client: DaemonClient, service: Service, index: int, *, in
     return tasks
 
 
-def _has_container(task: Task) -> bool:
+def has_container(task: Task) -> bool:
     return bool((task["Status"].get("ContainerStatus") or {}).get("ContainerID"))

@@ -1,19 +1,15 @@
-"""Implements the flags that `shoal up` shares with `docker compose up` and that change what is deployed or how the command ends."""
+"""Implements the flags that `shoal up` shares with `docker compose up` and that change what is deployed."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError
 from cli.api.urls import object_path
 from cli.compose.find import ComposeProject
-from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
 from cli.names.services import compose_service_name
 from cli.service.health import ServiceHealth, fetch_service_health
-from cli.stack.watch.logs import LOG_DRAIN_DELAY
-from cli.stack.watch.monitor import DeploymentMonitor
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, is_pre_start_job
 from common.composefile.normalize import drop_dependencies
@@ -65,57 +61,3 @@ def recreate_unchanged_tasks(client: DaemonClient, plan: Plan, names: Collection
             client.post(path, service["Spec"], version=service["Version"]["Index"])
             step["Action"] = "update"
             plan["Changed"] = True
-
-
-class _ServiceExit(NamedTuple):
-    """Names the service that ends the command, with the health of all services at that moment."""
-
-    name: str
-    states: dict[str, ServiceHealth]
-
-
-def stop_after_exit(client: DaemonClient, plan: Plan, awaited: str, timeout: int | None) -> int:
-    """Wait until the service `awaited` exits, or any service if it is "". Then stop the plan's services and return the exit code.
-
-    Raises CliError if another service fails first.
-    """
-    monitor = DeploymentMonitor(client, plan)
-    name, states = _wait_for_exit(monitor, awaited)
-    reason = states[name].failure_reason
-    listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={plan['Name']}"]})
-    services = {key: service for service in listed if (key := compose_service_name(service)) in states}
-
-    try:
-        if awaited not in ("", name):
-            raise CliError(f"service {name} failed before {awaited} exited: {reason}")
-        if task_id := monitor.find_rolled_back_task(name):
-            return _exit_code_of_failed_task(client, task_id, f"service {name}: {reason}")
-        return next(filter(None, wait_task_exit_codes(client, [services[name]])), 0)
-    finally:
-        running = [service for key, service in services.items() if not states[key].has_ended]
-        stop_services_and_wait(client, running, timeout)
-        client.clock.sleep(LOG_DRAIN_DELAY)
-
-
-def _wait_for_exit(monitor: DeploymentMonitor, awaited: str) -> _ServiceExit:
-    for states in monitor.watch_health():
-        if not states or (awaited and awaited not in states):
-            break
-        ended = [name for name, health in states.items() if health.has_ended]
-        ended += filter(monitor.find_rolled_back_task, states)
-        exited = [name for name in ended if awaited in ("", name) and not is_pre_start_job(name)]
-        failed = [name for name in ended if states[name].failure_reason]
-        if decisive := exited or failed:
-            return _ServiceExit(decisive[0], states)
-
-    subject = f"service {awaited}" if awaited else "the stack"
-    raise CliError(f"{subject} was removed before it exited")
-
-
-def _exit_code_of_failed_task(client: DaemonClient, task_id: str, cause: str) -> int:
-    """Return the exit code of a task that failed an update. Raises CliError with `cause` if it did not exit on its own."""
-    status = client.get(object_path("tasks", task_id))["Status"]
-    code = int((status.get("ContainerStatus") or {}).get("ExitCode", 0))
-    if status["State"] == "complete" or (status["State"] == "failed" and code):
-        return code
-    raise CliError(cause)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from cli.api.errors import CliError
@@ -24,12 +25,15 @@ class UpOptions(NamedTuple):
     names: tuple[str, ...]
     build: bool
     no_build: bool
+    quiet_build: bool
     no_deps: bool
     pull: str | None
     force_recreate: bool
+    always_recreate_deps: bool
     no_recreate: bool
     no_start: bool
     abort_on_container_exit: bool
+    abort_on_container_failure: bool
     exit_code_from: str
     timeout: int | None
     remove_orphans: bool
@@ -39,6 +43,12 @@ class UpOptions(NamedTuple):
     detach: bool
     wait: bool
     wait_timeout: int
+    attach: tuple[str, ...]
+    no_attach: tuple[str, ...]
+    attach_dependencies: bool
+    no_color: bool
+    no_log_prefix: bool
+    timestamps: bool
     rm: bool
     dry_run: bool
     as_json: bool
@@ -48,7 +58,7 @@ class UpOptions(NamedTuple):
 
     @property
     def stops_on_exit(self) -> bool:
-        return self.abort_on_container_exit or bool(self.exit_code_from)
+        return self.abort_on_container_exit or self.abort_on_container_failure or bool(self.exit_code_from)
 
     @property
     def returns_once_started(self) -> bool:
@@ -67,6 +77,24 @@ class UpOptions(NamedTuple):
     def import_choice(self) -> str:
         return parse_import_choice(import_project=self.import_project, start_empty=self.start_empty)
 
+    def select_recreated(self, selected: Sequence[str]) -> list[str]:
+        """Return the services whose tasks are replaced even if nothing has changed."""
+        named = self.names or selected
+        return [name for name in selected if (self.force_recreate if name in named else self.always_recreate_deps)]
+
+    def _reject_attach_conflicts(self) -> None:
+        if self.attach and self.attach_dependencies:
+            raise CliError("--attach and --attach-dependencies are mutually exclusive")
+        if (self.attach or self.attach_dependencies) and not self.follows_logs:
+            raise CliError("--attach and --attach-dependencies cannot be combined with --detach, --wait or --json")
+        if self.abort_on_container_exit and self.abort_on_container_failure:
+            raise CliError("--abort-on-container-exit and --abort-on-container-failure are mutually exclusive")
+        if self.stops_on_exit and (self.watch or not self.follows_logs):
+            raise CliError(
+                "--abort-on-container-exit, --abort-on-container-failure and --exit-code-from cannot be combined with "
+                "--detach, --wait, --json or --watch"
+            )
+
     def _reject_import_conflicts(self) -> None:
         conflicts = {
             "service names": self.names,
@@ -83,16 +111,15 @@ class UpOptions(NamedTuple):
 
     def reject_conflicts(self) -> None:
         self._reject_import_conflicts()
+        self._reject_attach_conflicts()
         if self.build and self.no_build:
             raise CliError("--build and --no-build are mutually exclusive")
         if self.rm and self.names:
             raise CliError("--rm removes the whole stack and cannot be combined with service names")
         if self.watch and (self.dry_run or not self.follows_logs):
             raise CliError("--watch cannot be combined with --detach, --wait, --dry-run or --json")
-        if self.stops_on_exit and (self.watch or not self.follows_logs):
-            raise CliError(
-                "--abort-on-container-exit and --exit-code-from cannot be combined with --detach, --wait, --json or --watch"
-            )
+        if self.always_recreate_deps and (self.no_recreate or self.no_start):
+            raise CliError("--always-recreate-deps cannot be combined with --no-recreate or --no-start")
         if self.no_recreate and any((self.force_recreate, self.renew_anon_volumes, self.dry_run)):
             raise CliError("--no-recreate cannot be combined with --force-recreate, --renew-anon-volumes or --dry-run")
 
@@ -110,7 +137,15 @@ class UpOptions(NamedTuple):
         if not (self.dry_run or self.as_json):
             warn_ignored({"--show-values": self.show_values}, "unless you also pass --dry-run or --json")
         if self.dry_run:
-            warn_ignored({"--force-recreate": self.force_recreate}, "with --dry-run")
+            recreating = {"--force-recreate": self.force_recreate, "--always-recreate-deps": self.always_recreate_deps}
+            warn_ignored(recreating, "with --dry-run")
+        if not self.follows_logs:
+            log_flags = {
+                "--no-attach": self.no_attach,
+                "--no-log-prefix": self.no_log_prefix,
+                "--timestamps": self.timestamps,
+            }
+            warn_ignored(log_flags, "with --detach, --wait or --json")
         if self.returns_once_started:
             warn_ignored(
                 {"--rm": self.rm, "--wait-timeout": self.wait_timeout}, "with --detach unless you also pass --wait"

@@ -1,9 +1,13 @@
 """Tests the parts of a development node's `shoal up` that need real processes. tests/release/development compares it with Compose."""
 
+import re
 import signal
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from select import select
+
+import pytest
 
 from tests.harness.daemon import daemon
 from tests.harness.laptop import BUSYBOX, DEVELOPMENT_FLAGS, Laptop, debug, edit_while_attached, set_up
@@ -55,3 +59,56 @@ def test_explicit_ipv6_loopback_port_is_relayed_until_a_second_interrupt_kills_i
             up.send_signal(signal.SIGINT)
             assert "Traceback" not in up.communicate(timeout=60)[1]
         assert laptop.running() == []
+
+
+@pytest.fixture(scope="module")
+def laptop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Laptop]:
+    """Provide a node on which each test uses a project of its own."""
+    with daemon(*DEVELOPMENT_FLAGS, start=False) as shoald:
+        laptop = Laptop(shoald, tmp_path_factory.mktemp("laptop"), sys.executable, "-m", "shoal", "compose")
+        laptop.install()
+        yield laptop
+
+
+def service(script: str, **keys: object) -> dict[str, object]:
+    return {**BUSYBOX, "command": ["sh", "-c", script], **keys}
+
+
+def test_up_of_a_service_neither_follows_nor_stops_its_dependency(laptop: Laptop) -> None:
+    web = "trap 'seq 3000; exit' TERM; echo ready; while :; do sleep 0.1; done"
+    services = {
+        "db": service("while :; do echo query; sleep 0.1; done"),
+        "setup": service("seq 20000; printf done", depends_on=["db"]),
+        "web": service(web, depends_on=["db"], stop_signal="SIGTERM"),
+    }
+    laptop.check_out("named", services)
+    assert laptop.run("named", "up", "--no-log-prefix", "setup").split() == [*map(str, range(1, 20001)), "done"]
+
+    with laptop.terminal("named", "up", "--timestamps", "web") as up:
+        assert re.fullmatch(r"web\.1 \| \S+Z ready\n", up.stdout.readline())
+        up.send_signal(signal.SIGINT)
+        assert up.communicate(timeout=60)[0].endswith(" 3000\n")
+    assert [name for name in laptop.running() if name.startswith("named/")] == ["named/db"]
+
+
+def test_abort_on_failure_ignores_a_success_and_prints_the_last_burst(laptop: Laptop) -> None:
+    services = {
+        "db": service("sleep 999"),
+        "seed": service("true"),
+        "tests": service("seq 20000; exit 7", depends_on={"seed": {"condition": "service_completed_successfully"}}),
+    }
+    laptop.check_out("abort", services)
+    with laptop.terminal("abort", "up", "--abort-on-container-failure", "--no-log-prefix") as up:
+        output, errors = up.communicate(timeout=180)
+    assert (up.returncode, output.split()) == (7, [*map(str, range(1, 20001))]), errors
+    assert "abort/db" not in laptop.running()
+
+
+def test_attached_up_fails_with_the_migration_of_its_service(laptop: Laptop) -> None:
+    web = service("sleep 999", depends_on={"migrate": {"condition": "service_completed_successfully"}})
+    laptop.check_out("migration", {"web": web, "migrate": service("echo no such table; exit 1")})
+    with laptop.terminal("migration", "up", "web") as up:
+        errors = up.communicate(timeout=180)[1]
+    assert up.returncode == 1
+    assert "no such table" in errors
+    assert "service web cannot start" in errors

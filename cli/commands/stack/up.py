@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -53,12 +54,13 @@ from cli.stack.up_flags import (
     override_pull_policy,
     recreate_unchanged_tasks,
     select_without_dependencies,
-    stop_after_exit,
 )
 from cli.stack.up_options import UpOptions, parse_import_choice
 from cli.stack.watch.addresses import print_service_addresses
 from cli.stack.watch.attached import (
     EARLY_LOGS_TIMEOUT,
+    Attachment,
+    choose_attachment,
     find_services_to_stop,
     shows_logs_early,
     stop_interrupted_services,
@@ -87,6 +89,14 @@ _start_empty_option = click.option(
 )
 
 
+def _reject_menu(ctx: click.Context, param: click.Parameter, value: bool) -> None:
+    """Scripts pass --menu=false."""
+    if value:
+        from cli.compose.unsupported import describe_unsupported
+
+        raise click.BadOptionUsage("--menu", describe_unsupported("shoal compose up", "--menu"))
+
+
 class _Deployed(NamedTuple):
     """Describes a deployment that the cluster has accepted. Its tasks may not have started yet."""
 
@@ -95,6 +105,7 @@ class _Deployed(NamedTuple):
     plan: Plan
     lines: StatusLines
     started_at: float
+    attachment: Attachment
 
 
 @click.command(
@@ -112,13 +123,16 @@ class _Deployed(NamedTuple):
 @service_options
 @click.option("--build", is_flag=True, help="Build images even if they are unchanged or published")
 @click.option("--no-build", is_flag=True, help="Do not build; use published or previously built images")
+@click.option("--quiet-build", is_flag=True, help="Do not show the progress of builds")
 @click.option("--no-deps", is_flag=True, help="Do not deploy the dependencies of the named services")
 @click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy of the services")
 @click.option("--quiet-pull", is_flag=True, expose_value=False, help="Accepted for compatibility: nodes pull silently")
 @click.option("--force-recreate", is_flag=True, help="Replace tasks even if nothing has changed")
+@click.option("--always-recreate-deps", is_flag=True, help="Replace the tasks of the named services' dependencies")
 @click.option("--no-recreate", is_flag=True, help="Do not change services that are already deployed; only start them")
 @click.option("--no-start", is_flag=True, help="Deploy services without starting them")
 @click.option("--abort-on-container-exit", is_flag=True, help="Stop all services when one of them exits")
+@click.option("--abort-on-container-failure", is_flag=True, help="Stop all services when one of them fails")
 @click.option(
     "--exit-code-from",
     default="",
@@ -141,6 +155,13 @@ class _Deployed(NamedTuple):
     metavar="SECONDS",
     help="Fail if the services do not converge within this time",
 )
+@click.option("--attach", multiple=True, metavar="SERVICE", help="Only follow the logs of this service")
+@click.option("--no-attach", multiple=True, metavar="SERVICE", help="Do not follow the logs of this service")
+@click.option("--attach-dependencies", is_flag=True, help="Also follow the dependencies' logs on a development node")
+@click.option("--no-color", is_flag=True, help="Do not use colors")
+@click.option("--no-log-prefix", is_flag=True, help="Do not prefix log lines with the task's name")
+@click.option("--timestamps", is_flag=True, help="Show the timestamps of log lines")
+@click.option("--menu", is_flag=True, hidden=True, callback=_reject_menu, expose_value=False, help="Must be false")
 @click.option("--rm", is_flag=True, help="Remove the stack on Ctrl-C")
 @click.option("--dry-run", is_flag=True, help="Only show what would change")
 @click.option("--json", "as_json", is_flag=True, help="Print the plan as JSON instead of showing progress")
@@ -152,10 +173,13 @@ def up(session: CliSession, /, **given: Any) -> None:
     """Builds the images, pushes them to the cluster's registry, deploys the stack and follows its logs.
 
     Anything that is no longer in the file is removed. Ctrl-C leaves the stack running. On a development node, orphans stay and
-    Ctrl-C stops the services. If you name services, only they and their dependencies are changed.
+    Ctrl-C stops the services. If you name services, only they and their dependencies are changed, and on a development node
+    the dependencies are neither followed nor stopped.
     """
     options = read_options(UpOptions, given)
     options.reject_conflicts()
+    if options.no_color:
+        os.environ["NO_COLOR"] = "1"
     loader = ProjectLoader(project_options_from(session, given))
     client = session.client
     node = DeployTargetNode(client)
@@ -175,7 +199,9 @@ def up(session: CliSession, /, **given: Any) -> None:
             return
 
         lines = StatusLines(_selected_services(project), quiet=options.as_json)
-        images = plan_images(node, project, lines, options.build_flags)
+        build_lines = StatusLines(_selected_services(project), quiet=True) if options.quiet_build else lines
+        attachment = choose_attachment(node, project, options)
+        images = plan_images(node, project, build_lines, options.build_flags)
         deploy = Deploy(node, project, images, _choose_commit_options(project, options))
         fields = _confirm(session, deploy, project, options)
         if server_env:
@@ -183,7 +209,7 @@ def up(session: CliSession, /, **given: Any) -> None:
 
         watcher = _create_watch_session(session, project, builds=not options.no_build) if options.watch else None
         started_at = time.time()
-        deployed = _Deployed(node, project, deploy.build_and_commit(fields), lines, started_at)
+        deployed = _Deployed(node, project, deploy.build_and_commit(fields), lines, started_at, attachment)
         _finish_commit(deployed, options)
 
     if options.import_project:
@@ -220,8 +246,8 @@ def _apply_options(client: DaemonClient, project: ComposeProject, options: UpOpt
 
 def _choose_commit_options(project: ComposeProject, options: UpOptions) -> CommitOptions:
     fields: dict[str, Any] = {"RenewVolumes": options.renew_anon_volumes}
-    if options.force_recreate:
-        fields["Recreate"] = [*(options.names or _selected_services(project))]
+    if recreated := options.select_recreated(_selected_services(project)):
+        fields["Recreate"] = recreated
     return CommitOptions(fields, no_start=options.no_start, asks_about_tags=True)
 
 
@@ -255,8 +281,8 @@ def _selected_services(project: ComposeProject) -> list[str]:
 
 def _finish_commit(deployed: _Deployed, options: UpOptions) -> None:
     plan = deployed.plan
-    if options.force_recreate:
-        recreate_unchanged_tasks(deployed.node.client, plan, options.names or _selected_services(deployed.project))
+    if recreated := options.select_recreated(_selected_services(deployed.project)):
+        recreate_unchanged_tasks(deployed.node.client, plan, recreated)
 
     if options.as_json or not options.import_project:  # the preview of an import has shown them
         print_plan_notes(plan)
@@ -277,31 +303,45 @@ def _wait_until_started(client: DaemonClient, deployed: _Deployed, options: UpOp
 def _run_in_foreground(
     client: DaemonClient, deployed: _Deployed, options: UpOptions, watcher: FileWatchSession | None
 ) -> None:
+    logs = None
     try:
-        if watcher:
+        logs = _create_stack_logs(client, deployed) if options.follows_logs else None
+        if logs is None:
+            _wait_until_converged(client, deployed, options)
+        elif watcher:
             _print_addresses(deployed)
-            _follow_logs_in_background(client, deployed)
+            _follow_logs_in_background(client, deployed, logs)
             watcher.run(deployed.plan)
         elif options.stops_on_exit:
-            _follow_logs_in_background(client, deployed)
-            raise SilentExit(stop_after_exit(client, deployed.plan, options.exit_code_from, options.timeout))
-        elif options.follows_logs:
-            _wait_and_follow_logs(client, deployed, options)
+            _follow_logs_until_abort(client, deployed, options, logs)
         else:
-            _wait_until_converged(client, deployed, options)
+            _wait_and_follow_logs(client, deployed, options, logs)
     except KeyboardInterrupt:
         deployed.lines.finish()
-        _handle_interrupt(client, deployed, options)
+        _handle_interrupt(client, deployed, options, logs)
         raise SilentExit(EXIT_INTERRUPTED) from None
 
 
-def _wait_and_follow_logs(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
+def _follow_logs_until_abort(client: DaemonClient, deployed: _Deployed, options: UpOptions, logs: StackLogs) -> None:
+    from cli.stack.watch.abort import stop_after_exit
+
+    _follow_logs_in_background(client, deployed, logs)
+    try:
+        code = stop_after_exit(client, deployed.plan, deployed.attachment, options)
+    except CliError:
+        logs.print_rest()
+        raise
+    logs.print_rest()
+    raise SilentExit(code)
+
+
+def _wait_and_follow_logs(client: DaemonClient, deployed: _Deployed, options: UpOptions, logs: StackLogs) -> None:
     is_early = shows_logs_early(client, deployed.plan)
     timeout = EARLY_LOGS_TIMEOUT if is_early else options.wait_timeout
     monitor = wait_for_stack(client, deployed.plan, deployed.lines, timeout=timeout, strict=False)
     _print_addresses(deployed)
     warn_once_started(client, deployed.project.name, () if is_early else monitor.service_names)
-    _create_stack_logs(client, deployed).follow(monitor)
+    logs.follow(monitor)
 
 
 def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
@@ -311,8 +351,7 @@ def _wait_until_converged(client: DaemonClient, deployed: _Deployed, options: Up
     report_release(client, deployed.project.name, monitor.service_names)
 
 
-def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed) -> None:
-    logs = _create_stack_logs(client, deployed)
+def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed, logs: StackLogs) -> None:
     logs.follow_in_background(DeploymentMonitor(client, deployed.plan))
     warn_once_started(client, deployed.project.name, names=())  # the services may still be starting
 
@@ -320,7 +359,7 @@ def _follow_logs_in_background(client: DaemonClient, deployed: _Deployed) -> Non
 def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
     from cli.stack.watch.logs import StackLogs  # importing it first would delay the deploy
 
-    return StackLogs(client, deployed.project.name, deployed.started_at)
+    return StackLogs(client, deployed.project.name, deployed.started_at, deployed.attachment)
 
 
 def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> None:
@@ -328,12 +367,14 @@ def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> Non
     print_service_addresses(deployed.node, project.name, _selected_services(project), include_empty=include_empty)
 
 
-def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOptions) -> None:
+def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOptions, logs: StackLogs | None) -> None:
     project = deployed.project
     if options.rm:
         remove_stack(client, project.name, scope=_removal_scope(project))
-    elif options.follows_logs and (services := find_services_to_stop(client, deployed.plan)):
-        stop_interrupted_services(client, project.name, services)
+    elif options.follows_logs and (services := find_services_to_stop(client, deployed.plan, deployed.attachment)):
+        stop_interrupted_services(client, services)
+        if logs:
+            logs.print_rest()
     else:
         echo(f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True)
 

@@ -1,20 +1,77 @@
-"""Applies the services' runtime policy to an attached `shoal up`: when it shows logs, and what Ctrl-C stops."""
+"""Decides which logs an attached `shoal up` shows, when it returns, and what Ctrl-C stops."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
+from cli.compose.find import ComposeProject, find_service_key
 from cli.escape import echo
 from cli.names.actions import stop_services_and_wait
-from cli.names.services import Service
+from cli.names.services import Service, compose_service_name
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
+from common.compose.service_names import is_pre_start_job
+from common.compose.values import as_bool
 
 if TYPE_CHECKING:
+    from cli.stack.deployed.node import DeployTargetNode
+    from cli.stack.up_options import UpOptions
     from common.responses.plans import Plan
 
 EARLY_LOGS_TIMEOUT = 1  # seconds for the services to get their addresses, which are printed above the logs
+
+
+class Attachment(NamedTuple):
+    """Names the services of an attached `up` by their keys. It returns once the `awaited` ones have exited, and stops only `owned` ones."""
+
+    logged: Collection[str]
+    awaited: Collection[str]
+    owned: Collection[str]
+    fails_with_dependency: bool = False
+    has_prefixes: bool = True
+    has_timestamps: bool = False
+
+
+def choose_attachment(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> Attachment:
+    """On a development node, `up SERVICE` only starts the dependencies, which may serve others. Raises CliError."""
+    is_development = options.follows_logs and node.is_development
+    selected = [*(project.only or project.compose["services"])]
+    attached = _find_selected(project, selected, options.attach, "--attach")
+    excluded = _find_selected(project, project.compose.declared_services, options.no_attach, "--no-attach")
+    named = _with_pre_start_jobs(options.names, selected) if is_development else []
+
+    candidates = selected if options.attach_dependencies else named or selected
+    requested = [name for name in attached or candidates if name not in excluded]
+    with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+        logged = [name for name in requested if attached or _is_attached_by_default(project, name)]
+    return Attachment(
+        logged=logged,
+        awaited=named or requested or selected,
+        owned=named or selected,
+        fails_with_dependency=is_development,
+        has_prefixes=not options.no_log_prefix,
+        has_timestamps=options.timestamps,
+    )
+
+
+def _find_selected(project: ComposeProject, available: Collection[str], names: Iterable[str], option: str) -> list[str]:
+    keys = [find_service_key(project.compose, name) for name in names]
+    for key in keys:
+        if key not in available:
+            raise CliError(f"{option}: no such service: {key} (available: {', '.join(available)})")
+    return _with_pre_start_jobs(keys, available)
+
+
+def _with_pre_start_jobs(names: Collection[str], available: Iterable[str]) -> list[str]:
+    return [key for key in available if key in names or any(is_pre_start_job(key, name) for name in names)]
+
+
+def _is_attached_by_default(project: ComposeProject, name: str) -> bool:
+    return as_bool(project.compose["services"][name].get("attach", True), f"services.{name}.attach")
 
 
 def _list_deployed_services(client: DaemonClient, plan: Plan) -> list[Service]:
@@ -32,14 +89,15 @@ def shows_logs_early(client: DaemonClient, plan: Plan) -> bool:
     return any(runtime_policy(service["Spec"]["Labels"]).replaces_despite_failure for service in deployed)
 
 
-def find_services_to_stop(client: DaemonClient, plan: Plan) -> list[Service]:
-    deployed = _list_deployed_services(client, plan)
-    return [service for service in deployed if runtime_policy(service["Spec"]["Labels"]).stops_on_interrupt]
+def find_services_to_stop(client: DaemonClient, plan: Plan, attachment: Attachment) -> list[Service]:
+    owned = [each for each in _list_deployed_services(client, plan) if compose_service_name(each) in attachment.owned]
+    return [service for service in owned if runtime_policy(service["Spec"]["Labels"]).stops_on_interrupt]
 
 
-def stop_interrupted_services(client: DaemonClient, stack: str, services: list[Service]) -> None:
+def stop_interrupted_services(client: DaemonClient, services: list[Service]) -> None:
     try:
-        echo(f"\nStopping stack {stack}. Press Ctrl-C again to kill it.", err=True)
+        names = ", ".join(sorted(map(compose_service_name, services)))
+        echo(f"\nStopping {names}. Press Ctrl-C again to kill.", err=True)
         stop_services_and_wait(client, services, None)
     except KeyboardInterrupt:
         stop_services_and_wait(client, services, 0)

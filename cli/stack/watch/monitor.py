@@ -96,6 +96,11 @@ class DeploymentMonitor:
         """The full names of the plan's services."""
         return [*self._keys]
 
+    @property
+    def services(self) -> list[Service]:
+        """The plan's services that existed at the last poll."""
+        return [*self._services.values()]
+
     def poll_health(self) -> dict[str, ServiceHealth]:
         """Return each service's health, adjusted to its progress in the deployment, by short name."""
         states = {}

@@ -7,11 +7,13 @@ import sys
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from cli.api.clock import Clock
+from cli.api.address import Endpoint
+from cli.api.client import DaemonClient
 from cli.api.urls import image_api_path, stack_api_path
 from cli.commands.compose import images
 from cli.compose.find import ComposeProjectOptions, load_compose_project
@@ -138,6 +140,10 @@ def test_pull_flag_overrides_the_policy_of_pulled_images(policy: str, expected: 
         ("compose up -d --exit-code-from web", "cannot be combined with --detach"),
         ("compose up --exit-code-from wbe", "no such service: wbe"),
         ("compose up --no-recreate --force-recreate", "--no-recreate cannot be combined"),
+        ("compose up -d --attach web", "cannot be combined with --detach"),
+        ("compose up --attach web --attach-dependencies", "mutually exclusive"),
+        ("compose up --abort-on-container-exit --abort-on-container-failure", "mutually exclusive"),
+        ("compose up --always-recreate-deps --no-recreate", "--always-recreate-deps cannot be combined"),
         ("compose up --no-start --wait", "--no-start cannot be combined"),
         ("compose down wbe", "no such service in stack shop: wbe"),
         ("compose down --rmi all web", "cannot be combined with service names"),
@@ -342,10 +348,9 @@ def test_start_fails_after_its_wait_timeout(
     deploy(daemon)
     starting = ({"ID": "db", "Spec": {"Name": "shop_db"}}, ServiceHealth("changing", "", 1, 0, 0))
     monkeypatch.setattr(actions, "fetch_service_health", lambda *_, **__: [starting])
-    ticks = count()
-    monkeypatch.setattr(Clock, "monotonic", lambda _: next(ticks))
-    monkeypatch.setattr(Clock, "sleep", lambda *_: None)
-    assert run_command_line(["compose", "start", "--wait-timeout", "30", "db"]) == 1
+    clock = SimpleNamespace(monotonic=count().__next__, sleep=lambda _: None)
+    client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")), clock=clock)
+    assert run_command_line(["compose", "start", "--wait-timeout", "30", "db"], client) == 1
     assert "timed out after 30s waiting for service shop_db" in capsys.readouterr().err
 
 

@@ -11,6 +11,7 @@ from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.show.status_area import StatusLines
 from cli.stack.watch import monitor
+from cli.stack.watch.attached import Attachment
 from cli.stack.watch.failure_report import format_failure_report
 from cli.stack.watch.logs import StackLogs
 from cli.stack.watch.monitor import DeployFailed, DeploymentMonitor
@@ -74,7 +75,7 @@ def test_foreground_up_reports_a_failed_first_deploy_once_and_continues(
     monkeypatch.setattr(DeploymentMonitor, "watch_health", lambda self: (self.poll_health() for _ in range(3)))
     with fake_daemon(tmp_path, LOGS | {"GET /services": json_response([service])}) as daemon:
         client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
-        StackLogs(client, "shop", 0).follow(DeploymentMonitor(client, PLAN))
+        StackLogs(client, "shop", 0, Attachment(["web"], ["web"], ["web"])).follow(DeploymentMonitor(client, PLAN))
     cause, *_, serving, step = lines = capfd.readouterr().err.splitlines()
     assert (cause, serving) == ("service web: exit 1", "  Serving now: nothing, the service is down")
     assert step.startswith("Next: ")
