@@ -297,6 +297,7 @@ COMPOSE = {
     "port": CommandEntry(f"{_COMPOSE}.info:port", "Print the published address of a service's port"),
     "ps": CommandEntry(f"{_COMPOSE}.containers:ps", "List the containers of services on all nodes"),
     "pull": CommandEntry(f"{_COMPOSE}.images:pull", "Download the images of services"),
+    "push": CommandEntry(f"{_COMPOSE}.push:push", "Publish the built images of services"),
     "restart": CommandEntry(f"{_COMPOSE}.services:restart", "Restart services"),
     "rm": CommandEntry(f"{_COMPOSE}.lifecycle:rm", "Remove stopped services"),
     "run": CommandEntry(f"{_COMPOSE}.run:run", "Run a one-off command with a service's configuration"),

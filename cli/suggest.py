@@ -13,7 +13,6 @@ from common.text.suggest import closest_match
 _PROGRAM_NAMES = ("docker", "shoal")  # typed before the command out of habit
 _COMMAND_ALIASES = {"list": "ls", "remove": "rm", "delete": "rm"}
 _ALTERNATIVE_COMMANDS = {
-    "shoal compose push": ["shoal compose build"],
     "shoal config set": ["shoal env set", "shoal config create"],
     "shoal deploy": ["shoal up"],
     "shoal env get": ["shoal env ls --show-values"],

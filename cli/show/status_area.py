@@ -94,6 +94,7 @@ class StatusLines(TerminalStatusArea):
         if live is None and progress in ("tty", "plain"):
             live = progress == "tty"
         super().__init__(sys.stderr, live=live, quiet=quiet or progress == "quiet")
+        self.is_plain = progress == "plain" and not quiet  # the user has asked for the output of builds
         self._statuses = dict.fromkeys(names, ("", ""))
         self._name_width = max(map(len, self._statuses), default=0)
         self._use_color = should_use_color(sys.stderr)

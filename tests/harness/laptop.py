@@ -41,7 +41,7 @@ class Laptop:
 
     def __init__(self, engine: Daemon, directory: Path, *command: str) -> None:
         self.results: dict[str, object] = {}
-        self._engine = engine
+        self.engine = engine
         self._directory = directory
         self._command = engine.inside(*command)
         self._environment = {
@@ -55,14 +55,14 @@ class Laptop:
         (directory / "cli-plugins").symlink_to(PLUGINS)
 
     def boot(self) -> None:
-        self._engine.start(env={"PATH": os.pathsep.join([str(self._directory / "bin"), os.environ["PATH"]])})
+        self.engine.start(env={"PATH": os.pathsep.join([str(self._directory / "bin"), os.environ["PATH"]])})
 
     def install(self) -> None:
         self.boot()
-        self._engine.docker("load", "-i", str(busybox_archive()))
+        self.engine.docker("load", "-i", str(busybox_archive()))
 
     def reboot(self) -> None:
-        self._engine.stop()
+        self.engine.stop()
         self.boot()
 
     def write(self, name: str, content: str) -> Path:
@@ -103,13 +103,13 @@ class Laptop:
 
     def fetch(self, path: str = "/", host: str = "127.0.0.1") -> str:
         curl = ("curl", "-sfg", "-m", "3", "--noproxy", "*", f"http://{host}:8000{path}")
-        return run(*self._engine.inside(*curl), check=False).strip()
+        return run(*self.engine.inside(*curl), check=False).strip()
 
     def wait_for_page(self, expected: str, path: str = "/") -> None:
         until(lambda: self.fetch(path) == expected, f"{self._command} serves {expected!r} at {path}", every=0.2)
 
     def running(self) -> list[str]:
-        labels = (container["Labels"] for container in self._engine.call_api("/containers/json"))
+        labels = (container["Labels"] for container in self.engine.call_api("/containers/json"))
         return sorted(f"{each['com.docker.compose.project']}/{each['com.docker.compose.service']}" for each in labels)
 
 

@@ -112,3 +112,32 @@ def test_attached_up_fails_with_the_migration_of_its_service(laptop: Laptop) -> 
     assert up.returncode == 1
     assert "no such table" in errors
     assert "service web cannot start" in errors
+
+
+def test_build_shows_its_output_gets_its_name_and_keeps_its_argument(laptop: Laptop) -> None:
+    dockerfile = "FROM busybox\nARG UID=1000\nRUN echo uid-$UID | tee /uid\n"
+    laptop.write("built/Dockerfile", dockerfile)
+    web = {"build": ".", "image": "127.0.0.1:5999/app", "command": "sleep 999", "stop_signal": "SIGKILL"}
+    laptop.check_out("built", {"web": web})
+
+    def build() -> str:
+        with laptop.terminal("built", "build", "--progress", "plain", "--build-arg", "UID=1234") as process:
+            return process.communicate(timeout=180)[1]
+
+    def deploy(*flags: str) -> str:
+        laptop.run("built", "up", "-d", *flags)
+        return laptop.run("built", "exec", "web", "cat", "/uid")
+
+    def read_tagged_image() -> str:
+        return laptop.engine.docker("run", "--rm", "--pull=never", "127.0.0.1:5999/app", "cat", "/uid").strip()
+
+    assert "uid-1234" in build()
+    assert [read_tagged_image(), deploy(), deploy()] == ["uid-1234"] * 3
+    assert [deploy("--build"), read_tagged_image()] == ["uid-1000"] * 2
+
+    build()
+    laptop.write("built/Dockerfile", f"{dockerfile}LABEL edited=1\n")
+    assert deploy() == "uid-1000"
+
+    laptop.run("built", "down", "--rmi", "all")
+    assert "127.0.0.1:5999/app" not in laptop.engine.docker("images")

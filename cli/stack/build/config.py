@@ -193,6 +193,11 @@ def _parse_contexts(value: Any, compose: MergedComposeFiles, where: str) -> dict
     return contexts
 
 
+def parse_ssh_setting(value: Any, where: str) -> dict[str, str | None]:
+    """Return the path of each agent in `build.ssh`, by ID. Raises ComposeError."""
+    return as_key_value_map([value] if isinstance(value, str) else value, where)
+
+
 def _parse_ssh_agents(value: Any, compose: MergedComposeFiles, where: str) -> list[SshAgent]:
-    agents = as_key_value_map([value] if isinstance(value, str) else value, where)
+    agents = parse_ssh_setting(value, where)
     return [(id, (compose.resolve_path(path),) if path else ()) for id, path in agents.items()]

@@ -34,7 +34,7 @@ from cli.stack.build.images import (
 from cli.stack.build.inputs import BuildInputs
 from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.build.prebuilt_images import choose_prebuilt_image
-from cli.stack.build.records import BuildRecords
+from cli.stack.build.records import BuildRecords, RecordedBuild
 from cli.stack.checkout.shared_images import normalize_image_name
 from cli.stack.deployed.deployed_images import DeployedImage, fetch_revisions, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
@@ -58,8 +58,13 @@ class _Source(Enum):
 
 class _ImageState(Enum):
     UNCHANGED = auto()  # the deployed image is kept without a build
+    PREBUILT = auto()  # the result of `shoal compose build` is deployed without another build
     UNKNOWN = auto()  # only a build can show whether the image changes
     CHANGED = auto()
+
+    @property
+    def needs_build(self) -> bool:
+        return self in (_ImageState.UNKNOWN, _ImageState.CHANGED)
 
 
 class ChangedImagePlan(ImagePlan):
@@ -88,7 +93,7 @@ class ChangedImagePlan(ImagePlan):
     def has_pending_builds(self) -> bool:
         if self._flags.no_build:
             return False
-        return any(state is not _ImageState.UNCHANGED for state in self._selection.states.values())
+        return any(state.needs_build for state in self._selection.states.values())
 
     def describe_unfetched(self) -> list[str]:
         return [] if self._flags.no_build else self._selection.describe_unfetched()
@@ -116,7 +121,9 @@ class ChangedImagePlan(ImagePlan):
             return ProjectImages(self._prebuilt)
 
         selection = self._selection
-        unchanged = {name: selection.predict_image(name) for name in selection.find_services(_ImageState.UNCHANGED)}
+        unchanged = {
+            name: selection.predict_image(name) for name, state in selection.states.items() if not state.needs_build
+        }
         remaining = selection.project_without_published_builds()
         built = build_project_images(self._node, remaining, self._lines, selection.inputs, unchanged)
         self._lines.finish()
@@ -143,6 +150,7 @@ class _ImageSelection:
         self._flags = flags
         self.builds = plan_builds(project)
         self.inputs = BuildInputs(project, self.builds)
+        self._unchanged_builds: dict[str, RecordedBuild] = {}  # of the PREBUILT services
 
         sources = {name: self._choose_source(name) for name in self.builds}
         services = project.compose["services"]
@@ -161,16 +169,22 @@ class _ImageSelection:
             states[name] = _ImageState.CHANGED
 
         for name in names:  # dependencies come first
-            bases = self.builds[name].services_used_as_contexts.values()
-            has_rebuilt_base = any(states[base] is not _ImageState.UNCHANGED for base in bases if base in states)
-            if has_rebuilt_base and states[name] is _ImageState.UNCHANGED:
+            bases = [states[base] for base in self.builds[name].services_used_as_contexts.values() if base in states]
+            if states[name] is _ImageState.UNCHANGED and any(base is not _ImageState.UNCHANGED for base in bases):
                 states[name] = _ImageState.UNKNOWN
+            elif states[name] is _ImageState.CHANGED and (build := self._find_unchanged_build(name, bases)):
+                states[name] = _ImageState.PREBUILT
+                self._unchanged_builds[name] = build
         return states
 
+    def _find_unchanged_build(self, name: str, bases: Collection[_ImageState]) -> RecordedBuild | None:
+        if any(base.needs_build for base in bases):
+            return None
+        build = self._records.find_unchanged_build(name)
+        return build if build and self._can_skip_build(name, build.inputs) else None
+
     def describe_unfetched(self) -> list[str]:
-        return self.inputs.describe_unfetched(
-            name for name, state in self.states.items() if state is not _ImageState.UNCHANGED
-        )
+        return self.inputs.describe_unfetched(name for name, state in self.states.items() if state.needs_build)
 
     def find_services(self, state: _ImageState) -> list[str]:
         return [name for name in self.states if self.states[name] is state]
@@ -179,6 +193,8 @@ class _ImageSelection:
         """Return the service's `BuildInputs` in the deployment. Call it after the builds."""
         if self.states.get(name) is _ImageState.UNCHANGED:
             return self._find_deployed(name).build_inputs
+        if self.states.get(name) is _ImageState.PREBUILT:
+            return self._unchanged_builds[name].inputs
         return self.inputs.create_record(name)
 
     def project_without_published_builds(self) -> ComposeProject:
@@ -193,6 +209,8 @@ class _ImageSelection:
         """Return the (image, digest) that a build would produce, as far as that is known."""
         if self.states[name] is _ImageState.CHANGED:
             return target_image_name(self._node, self._project, name), UNBUILT_DIGEST
+        if self.states[name] is _ImageState.PREBUILT:
+            return self._unchanged_builds[name].image
         return self._find_deployed(name).pin
 
     def predict_repeated_builds(self) -> dict[str, tuple[str, str]]:
@@ -222,11 +240,11 @@ class _ImageSelection:
         deployed = self._find_deployed(name)
         if not self._is_build_of(deployed, target) or self._have_inputs_changed(name):
             return _ImageState.CHANGED
+        return _ImageState.UNCHANGED if self._can_skip_build(name, deployed.build_inputs) else _ImageState.UNKNOWN
 
+    def _can_skip_build(self, name: str, matching_inputs: str) -> bool:
         policy = self._flags.pull or self._project.compose["services"][name].get("pull_policy")
-        if self._flags.build or policy == "build" or not self.inputs.determines_image(name, deployed.build_inputs):
-            return _ImageState.UNKNOWN
-        return _ImageState.UNCHANGED
+        return not self._flags.build and policy != "build" and self.inputs.determines_image(name, matching_inputs)
 
     def _find_replaced_builds(self, names: Collection[str]) -> Iterator[str]:
         """Yield the services whose deployed image was deleted, or was replaced by this checkout's `shoal compose build`."""

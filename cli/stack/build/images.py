@@ -16,7 +16,7 @@ from cli.build.request import ContextUpload, stream_build
 from cli.compose.find import ComposeProject
 from cli.credentials import encode_auth_header
 from cli.image_digest import distribution_api_path, resolve_image_digest
-from cli.show.build import BuildDisplay, BuildStepProgress
+from cli.show.build import BuildDisplay, BuildStepProgress, PlainBuildDisplay
 from cli.show.progress import format_progress_bar
 from cli.show.status_area import StatusLines
 from cli.stack.build.config import ServiceImageBuild, plan_builds
@@ -63,7 +63,7 @@ def build_project_images(
     unbuilt |= name_unbuilt_images(node, project, builds)
     validate_project(node, project, unbuilt)
 
-    images |= {name: _pin_image(*result) for name, result in results.items()}
+    images |= {name: pin_image(*result) for name, result in results.items()}
     builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images)
     for name, build in pending.items():
         results[name] = builder.build_and_publish(name, build)
@@ -122,7 +122,9 @@ class _ProjectBuilder:
         result = self._published[image, id]
 
         # The deploy role cannot refer to an image by its ID.
-        self.images[name] = _pin_image(*result) if self.node.confines_images else id
+        self.images[name] = pin_image(*result) if self.node.confines_images else id
+        if gets_compose_tags(self.node):
+            tag_image(self.node.client, id, built_image_name(self.project, name))
         self.lines.set_status(name, f"{'pushed' if self.node.registry else 'built'} {image}")
         return result
 
@@ -135,7 +137,7 @@ class _ProjectBuilder:
         """Return the image's ID. Services may share one `build`."""
         for other, id, first in self._built:
             if other == build:
-                _tag_image(self.node.client, self.images[first], image)
+                tag_image(self.node.client, self.images[first], image)
                 self.inputs.uploaded_scopes[name] = self.inputs.uploaded_scopes.get(first)
                 return id
 
@@ -150,7 +152,8 @@ class _ProjectBuilder:
         return id
 
     def _build(self, name: str, build: ServiceImageBuild, image: str, scope: ContextScope) -> str:
-        display = _OneLineBuildDisplay(self.lines, name)
+        display_type = _PlainServiceBuildDisplay if self.lines.is_plain else _OneLineBuildDisplay
+        display = display_type(self.lines, name)
         upload = None
         if tree := self.inputs.scan(name, scope):
             cache_image = "" if build.query.get("nocache") else self._find_cache_image(image)
@@ -166,10 +169,15 @@ class _ProjectBuilder:
     def _find_cache_image(self, image: str) -> str:
         """Return the latest build in the cluster's registry, which another manager may have made, or ""."""
         latest = find_latest_build(self.node, image) if self.node.registry else None
-        return _pin_image(*latest) if latest else ""
+        return pin_image(*latest) if latest else ""
 
 
-def _pin_image(image: str, digest: str) -> str:
+def gets_compose_tags(node: DeployTargetNode) -> bool:
+    """Return whether builds also get the name that Compose would give them. On a server, other stacks may run that name."""
+    return node.is_development and not node.confines_images
+
+
+def pin_image(image: str, digest: str) -> str:
     return f"{split_image_reference(image)[0]}@{digest}" if digest else image
 
 
@@ -196,7 +204,7 @@ def find_tagged_build(node: DeployTargetNode, image: str) -> tuple[str, str] | N
     """Act like `find_latest_build`, and make sure that tasks can find the image under the returned name."""
     result = find_latest_build(node, image)
     if result and not node.registry:
-        _tag_image(node.client, image, result[0])
+        tag_image(node.client, image, result[0])
     return result
 
 
@@ -315,15 +323,15 @@ def _push_image(client: DaemonClient, image: str, service: str, lines: StatusLin
 _ANONYMOUS_AUTH = {"X-Registry-Auth": encode_auth_header({})}
 
 
-def _tag_image(client: DaemonClient, source: str, image: str) -> None:
+def tag_image(client: DaemonClient, source: str, image: str, *, collectible: bool = True) -> None:
     repository, tag = split_image_reference(image)
-    client.post(image_path(source, "tag"), repo=repository, tag=tag, collectible=True)
+    client.post(image_path(source, "tag"), repo=repository, tag=tag or "latest", collectible=collectible)
 
 
 def _tag_with_image_id(client: DaemonClient, image: str, id: str) -> tuple[str, str]:
     """Tag a local image with its ID prefix, so that a changed image gets a new name. Return (name, "")."""
     name = _name_with_image_id(image, id)
-    _tag_image(client, image, name)
+    tag_image(client, image, name)
     return name, ""
 
 
@@ -331,8 +339,8 @@ def _name_with_image_id(image: str, id: str) -> str:
     return f"{split_image_reference(image)[0]}:{id.partition(':')[2][:12]}"
 
 
-class _OneLineBuildDisplay(BuildDisplay):
-    """Shows a build's current step on one status line. The output of a failed step is printed permanently."""
+class _ServiceBuildDisplay(BuildDisplay):
+    """Shows a build through the service's status line."""
 
     def __init__(self, lines: StatusLines, service: str) -> None:
         super().__init__(sys.stderr)
@@ -352,6 +360,17 @@ class _OneLineBuildDisplay(BuildDisplay):
         self._lines.record_build_event(event)
         super().handle_event(event)
 
+    def print_line(self, line: str) -> None:
+        self._lines.print_above(line)
+
+
+class _PlainServiceBuildDisplay(_ServiceBuildDisplay, PlainBuildDisplay):
+    """Prints every step with its output, as `shoal build --progress plain` does."""
+
+
+class _OneLineBuildDisplay(_ServiceBuildDisplay):
+    """Shows the current step. Only the output of a failed step is printed."""
+
     def on_step_start(self, step: BuildStepProgress) -> None:
         self._lines.set_status(self._service, f"building {step.name}", "yellow", transient=True)
 
@@ -360,6 +379,3 @@ class _OneLineBuildDisplay(BuildDisplay):
             self._lines.print_above("\n".join(["------", f" > {step.name}:", *step.lines, "------"]))
 
     def on_message(self, text: str) -> None: ...
-
-    def print_line(self, line: str) -> None:
-        self._lines.print_above(line)

@@ -45,10 +45,15 @@ class ServiceBuilds(NamedTuple):
     deployed_match: Image | None = None
 
 
+class RecordedBuild(NamedTuple):
+    image: Image
+    inputs: str
+
+
 def record_builds(
     node: DeployTargetNode, project: ComposeProject, inputs: BuildInputs, built: Mapping[str, Image]
 ) -> None:
-    if not built or not _has_records(node, project):
+    if not built or not (_has_records(node, project) or _keeps_build_arguments(node, project)):
         return
     checkout = CheckoutIdentity(project.files.directory).id
     commit = _find_commit(project)
@@ -83,11 +88,8 @@ class BuildRecords:
         if not _has_records(self._node, self._project):
             return None
         image = target_image_name(self._node, self._project, name)
-        try:
-            response: ImageBuildsJson = self._node.client.get(stack_api_path(self._project.name, "images"), image=image)
-        except ApiError as error:
-            if not is_older_manager_error(error):
-                raise
+        response = self._fetch(image)
+        if response is None:
             return None
 
         latest = response["Latest"]
@@ -106,6 +108,29 @@ class BuildRecords:
             is_latest_of_other_stack=self._is_of_other_stack(name, latest, [*builds, *deployed]),
             deployed_match=next(matches, None),
         )
+
+    def find_unchanged_build(self, name: str) -> RecordedBuild | None:
+        """On a development node, return the tag's image if it was built ahead of a deploy from the current files and settings.
+
+        Building it again would drop the --build-arg of `shoal compose build`.
+        """
+        image = target_image_name(self._node, self._project, name)
+        response = self._fetch(image) if _keeps_build_arguments(self._node, self._project) else None
+        if response is None:
+            return None
+        for build in response["Builds"]:
+            if build["Digest"] == response["Latest"] and self._has_same_inputs(name, build):
+                return RecordedBuild((image, build["Digest"]), build["Inputs"])
+        return None
+
+    def _fetch(self, image: str) -> ImageBuildsJson | None:
+        try:
+            response: ImageBuildsJson = self._node.client.get(stack_api_path(self._project.name, "images"), image=image)
+        except ApiError as error:
+            if not is_older_manager_error(error):
+                raise
+            return None
+        return response
 
     def find_deployed_under_tag(self, name: str) -> Image | None:
         """Return the service's deployed image, unless the file now names another tag."""
@@ -159,3 +184,7 @@ def _find_commit(project: ComposeProject) -> str:
 
 def _has_records(node: DeployTargetNode, project: ComposeProject) -> bool:
     return bool(node.registry) and not project.is_followed and node.is_remote_for(project.compose)
+
+
+def _keeps_build_arguments(node: DeployTargetNode, project: ComposeProject) -> bool:
+    return bool(node.registry) and not project.is_followed and node.is_development

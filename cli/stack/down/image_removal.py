@@ -10,6 +10,7 @@ from cli.api.urls import image_api_path
 from cli.compose.find import ComposeProjectOptions
 from cli.escape import echo
 from cli.names.services import compose_service_name
+from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.checkout.variables import load_stack_project
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.names import STACK_LABEL
@@ -21,7 +22,7 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
 
     With `only_unnamed`, include only the services that have `build` but no `image`.
     """
-    from cli.stack.build.images import target_image_name  # imports the build client, which a plain `down` does not need
+    from cli.stack.build.images import gets_compose_tags, target_image_name  # a plain `down` needs no build client
 
     project = load_stack_project(client, options)
     node = DeployTargetNode(client)
@@ -36,7 +37,9 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
         if compose_service_name(service) in tags
     ]
     pinned = [(image._replace(tag="") if image.digest else image).familiar_reference for image in deployed]
-    return [*dict.fromkeys([*tags.values(), *pinned])]
+    built = [name for name in tags if project.compose["services"][name].get("build")]
+    compose_tags = [built_image_name(project, name) for name in built if gets_compose_tags(node)]
+    return [*dict.fromkeys([*compose_tags, *tags.values(), *pinned])]
 
 
 def remove_project_images(client: DaemonClient, stack: str, images: Iterable[str]) -> None:

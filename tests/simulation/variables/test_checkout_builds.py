@@ -2,6 +2,7 @@
 
 import pytest
 
+from cli.commands.compose import push
 from cli.stack.deployed.node import DeployTargetNode
 from common.one_off import ONE_OFF_LABEL
 from manager.api import image_builds
@@ -141,3 +142,21 @@ def test_run_uses_a_build_that_was_committed_afterward(laptop: Checkout) -> None
     commit(laptop, 2)
     assert "web: using the unreleased build" in laptop.shoal("compose run --detach web")
     assert deployed(laptop, "migrate") == 2
+
+
+def test_push_publishes_only_a_build_of_this_checkout(
+    laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pushed = []
+    monkeypatch.setattr(push, "_push_as", lambda node, image, name, quiet: pushed.append((int(image[1][-1]), name)))
+    for checkout, release in ((laptop, 2), (clone, 3)):
+        check_out(checkout, release)
+        checkout.write({"compose.yaml": COMPOSE.replace("web: {", "web: {image: team/web, ")})
+
+    clone.shoal("compose build")
+    assert "no build of this checkout" in laptop.shoal("compose push", code=1)
+    laptop.shoal("up --wait --build")
+    clone.shoal("compose build")
+    laptop.shoal("compose push")
+    clone.shoal("compose push")
+    assert pushed == [(2, "team/web"), (3, "team/web")]

@@ -360,3 +360,14 @@ def test_pull_policy_missing_skips_present_images(is_present: bool, pulls: int, 
         daemon.responses[f"GET {image_api_path('postgres:16', 'json')}"] = json_response({})
     assert run_command_line(["compose", "pull", "-q", "--policy", "missing", "--no-parallel"]) == 0
     assert sum(line.startswith("POST") for line in daemon.lines) == pulls
+
+
+def test_ssh_flag_adds_an_agent_relative_to_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/compose.yaml").write_text("services: {web: {build: {ssh: default}}}")
+    builds: dict[str, Any] = {}
+    monkeypatch.setattr(images, "build_project_images", lambda node, project, *_: builds.update(plan_builds(project)))
+    assert run_command_line(["compose", "-f", "app/compose.yaml", "build", "--ssh", "git=key"]) == 0
+    assert builds["web"].sources.agents == [("default", ()), ("git", (str(tmp_path / "key"),))]

@@ -114,7 +114,6 @@ def test_tables_show_human_readable_values(
         ("service delete web", 1, "Did you mean `shoal service rm`?"),
         ("service restart web", 1, "Did you mean `shoal service update --force SERVICE`?"),
         ("docker-compose up -d", 1, "unknown command: shoal docker-compose. Did you mean `shoal compose`?"),
-        ("compose push", 1, "unknown command: shoal compose push. Did you mean `shoal compose build`?"),
         ("-p shop up", 125, "-p is an option of `shoal up`: put it after the command name"),
         ("volume ls web", 1, "`shoal volume ls` accepts no arguments: use --filter name=web"),
         ("info web", 1, "`shoal info` accepts no arguments: remove 'web'"),

@@ -49,7 +49,7 @@ CHANGING = {
 }
 # `compose exec` and `exec` name their target only on a terminal, because stderr belongs to the user's command.
 NOT_CHANGING = {
-    "compose": "events volumes build config exec images logs ls port ps pull stats top version wait attach",
+    "compose": "attach build config events exec images logs ls port ps pull push stats top version volumes wait",
     "stack": "config diff history logs ls ps services",
     "service": "history inspect logs ls pins ps",
     "env": "ls",

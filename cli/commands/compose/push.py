@@ -1,0 +1,145 @@
+"""Implements `shoal compose push`, which publishes a service's build under the names in the compose file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+import click
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import image_api_path
+from cli.compose.find import ComposeProject
+from cli.credentials import image_auth_headers
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.flags.shared import no_progress_option
+from cli.names.arguments import names_argument
+from cli.pull import pull_image
+from cli.session import CliSession
+from cli.show.progress import print_progress_messages
+from cli.stack.build.config import plan_builds
+from cli.stack.build.images import (
+    find_tagged_build,
+    has_local_image,
+    pin_image,
+    tag_image,
+    target_image_name,
+)
+from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.records import BuildRecords
+from cli.stack.checkout.shared_images import built_image_name
+from cli.stack.current import load_current_project
+from cli.stack.deployed.deployed_images import Image, fetch_revisions
+from cli.stack.deployed.node import DeployTargetNode
+from common.notation.references import split_image_reference
+from common.text.image_reference import parse_reference
+
+
+@click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose build && shoal compose push"])
+@click.option("--ignore-push-failures", is_flag=True, help="Continue if an image cannot be pushed")
+@click.option("--include-deps", is_flag=True, help="Also push the images of the services that these depend on")
+@no_progress_option
+@names_argument("SERVICE", required=False)
+@click.pass_obj
+def push(
+    session: CliSession, ignore_push_failures: bool, include_deps: bool, quiet: bool, names: tuple[str, ...]
+) -> None:
+    """Pushes your latest build of each service that has both `build` and `image`, under that name and its `build.tags`."""
+    project = load_current_project(session, names)
+    project = project if include_deps else project._replace(only=project.options.services)
+    node = DeployTargetNode(session.client)
+    inputs = BuildInputs(project, plan_builds(project))
+    records = BuildRecords(node, project, inputs, fetch_revisions(node.client, project.name))
+
+    built = {}
+    for name in _list_publishable(project):
+        with _tolerating_failure(ignore_push_failures):
+            built[name] = _find_own_build(node, project, records, name)
+    push_builds(node, project, built, quiet=quiet, ignore_failures=ignore_push_failures)
+
+
+def _list_publishable(project: ComposeProject) -> list[str]:
+    services = project.compose["services"]
+    return [name for name in project.only or services if services[name].get("build") and services[name].get("image")]
+
+
+def _find_own_build(node: DeployTargetNode, project: ComposeProject, records: BuildRecords, name: str) -> Image:
+    """Raise CliError instead of returning an image that another checkout has built from other files."""
+    target = target_image_name(node, project, name)
+    builds = records.find(name)
+    image = find_tagged_build(node, target) if builds is None else builds.own
+    if builds and not image and records.has_deployed_inputs(name):
+        deployed = records.find_deployed_under_tag(name)
+        image = deployed if deployed and deployed[0] == target else None
+    if image is None:
+        raise CliError(f"service {name} has no build of this checkout to push: run `shoal compose build --push {name}`")
+    return image
+
+
+def push_builds(
+    node: DeployTargetNode,
+    project: ComposeProject,
+    built: Mapping[str, Image],
+    *,
+    quiet: bool,
+    ignore_failures: bool = False,
+) -> None:
+    """Push the images in `built` of the selected services that have an `image`. Raises CliError."""
+    publishable = _list_publishable(project)
+    if not publishable:
+        echo("WARNING: nothing to push: no selected service has both `build` and `image`", err=True)
+
+    builds = plan_builds(project)
+    for name in filter(built.__contains__, publishable):
+        for published in (built_image_name(project, name), *builds[name].query["t"]):
+            with _tolerating_failure(ignore_failures):
+                _push_as(node, built[name], published, quiet=quiet)
+
+
+def _push_as(node: DeployTargetNode, image: Image, published: str, *, quiet: bool) -> None:
+    source = pin_image(*image)
+    if not has_local_image(node, source):  # another manager has built it
+        pull_image(node.client, *split_image_reference(source), quiet=quiet)
+
+    reference = parse_reference(published).with_default_tag()
+    repository, tag = split_image_reference(str(reference))
+    # The node can delete its copy like any other build, but the built-in registry must keep what a user has pushed.
+    query = {"tag": tag, "collectible": reference.domain != node.registry}
+    path = image_api_path(repository, "push")
+    with (
+        _tagged_temporarily(node.client, source, str(reference)),
+        node.client.stream("POST", path, query=query, headers=image_auth_headers(repository)) as response,
+    ):
+        print_progress_messages(response.iter_json(), quiet=quiet)
+
+
+@contextmanager
+def _tagged_temporarily(client: DaemonClient, source: str, name: str) -> Iterator[None]:
+    """Restore the node's tag afterward, because tasks with `pull_policy: missing` run the image that it names."""
+    try:
+        previous = client.get(image_api_path(name, "json"))["Id"]
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        previous = ""
+
+    tag_image(client, source, name)
+    try:
+        yield
+    finally:
+        if previous:
+            tag_image(client, previous, name)
+        else:
+            client.delete(image_api_path(name), noprune=True)
+
+
+@contextmanager
+def _tolerating_failure(is_tolerated: bool) -> Iterator[None]:
+    try:
+        yield
+    except CliError as error:
+        if not is_tolerated:
+            raise
+        echo(f"WARNING: {error.message}", err=True)
