@@ -51,9 +51,13 @@ class CheckoutIdentity:
         project = self._location.relative_to(self._work_tree).as_posix()
         return _digest(hostname, inodes, cloned_at, project)[:_ID_LENGTH]
 
-    def matches(self, recorded: str, user: str = "") -> bool:
-        """Return whether this checkout made a record. Versions before 0.6.0 identified builds by their `user`, USER@HOST."""
-        return recorded in (self.id, self._legacy_source_id, _digest(user, self._directory))
+    def matches(self, recorded: str) -> bool:
+        """Return whether this checkout recorded the ID, also with 0.5.0."""
+        return recorded in (self.id, self._legacy_source_id)
+
+    def list_build_ids(self, user: str) -> list[str]:
+        """Return the ID, and the one that 0.5.0 used. With that, the next job of `user`, USER@HOST, finds a build after a new clone."""
+        return [self.id, _digest(user, self._directory)]
 
     @property
     def legacy_sender_id(self) -> str:

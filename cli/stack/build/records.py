@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.errors import ApiError
@@ -55,7 +56,7 @@ def record_builds(
 ) -> None:
     if not built or not (_has_records(node, project) or _keeps_build_arguments(node, project)):
         return
-    checkout = CheckoutIdentity(project.files.directory).id
+    checkout = " ".join(_list_checkout_ids(project))
     commit = _find_commit(project)
     for name, (image, digest) in built.items():
         body = {"Checkout": checkout, "Inputs": inputs.create_record(name), "Commit": commit}
@@ -78,7 +79,6 @@ class BuildRecords:
     ) -> None:
         self._node = node
         self._project = project
-        self._identity = CheckoutIdentity(project.files.directory)
         self._inputs = inputs
         self._revisions = revisions
         self._commit = _find_commit(project)
@@ -159,7 +159,7 @@ class BuildRecords:
         built_at = datetime.fromisoformat(build["At"])
         is_current = built_at > released_at if released_at else build["Digest"] == latest
 
-        if is_current and self._identity.matches(build["Checkout"], deploying_user()):
+        if is_current and not self._checkout_ids.isdisjoint(build["Checkout"].split()):
             is_of_other_commit = skips_other_commits and build.get("Commit", "") not in ("", self._commit)
             if not (is_of_other_commit or build.get("IsOfOtherStack")) or self.is_image_named(name):
                 return True
@@ -176,6 +176,14 @@ class BuildRecords:
 
     def _has_same_inputs(self, name: str, build: ImageBuildJson) -> bool:
         return bool(build["Inputs"]) and self._inputs.matches(name, build["Inputs"])
+
+    @cached_property
+    def _checkout_ids(self) -> set[str]:
+        return {*_list_checkout_ids(self._project)}
+
+
+def _list_checkout_ids(project: ComposeProject) -> list[str]:
+    return CheckoutIdentity(project.files.directory).list_build_ids(deploying_user())
 
 
 def _find_commit(project: ComposeProject) -> str:

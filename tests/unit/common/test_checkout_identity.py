@@ -111,6 +111,6 @@ def test_identities_from_0_5_0_stay_valid(repository: GitRepository, tmp_path: P
     with patch("socket.gethostname", return_value="laptop"):
         assert identity.matches(digest(f"('laptop', '{directory}', {cloned_at})")[:12])
         assert identity.legacy_sender_id == digest(f"('laptop', '{directory}', {directory.stat().st_ino})")[:12]
-    assert identity.matches(digest(f"('ann@laptop', '{directory}')"), "ann@laptop")
+    assert digest(f"('ann@laptop', '{directory}')") in identity.list_build_ids("ann@laptop")
     assert CheckoutIdentity(str(tmp_path)).matches(digest(str(tmp_path))[:12])
     assert not identity.matches("")
