@@ -62,8 +62,8 @@ def down(
     Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
     only the named services use. On a development node, services that are not in the compose file stay.
 
-    On a terminal, asks first if the node is remote and not for development, unless you pass --yes or --context. -v asks before it
-    deletes a remote cluster's volumes, unless you pass --yes.
+    On a terminal, asks first if the node is remote and not for development, unless you pass --yes, --context or -H, or set
+    SHOAL_HOST. -v asks before it deletes a remote cluster's volumes, unless you pass --yes.
     """
     if names and rmi:
         raise CliError("--rmi applies to the whole stack and cannot be combined with service names")

@@ -32,8 +32,8 @@ from cli.stack.pipeline import Deploy
 def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, yes: bool, **given: Any) -> None:
     """Builds and deploys the services like `shoal up`, then applies the develop.watch rules whenever files change.
 
-    Ctrl-C leaves the stack running. On a terminal, asks first if the node is remote and not for development, unless you pass --yes
-    or --context. The next `shoal up` restores the files that were synced to a remote node.
+    Ctrl-C leaves the stack running. On a terminal, asks first if the node is remote and not for development, unless you pass --yes,
+    --context or -H, or set SHOAL_HOST. The next `shoal up` restores the files that were synced to a remote node.
     """
     client = session.client
     project = load_and_announce_project(session, ProjectLoader(project_options_from(session, given)))

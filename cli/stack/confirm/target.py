@@ -5,6 +5,7 @@ Without this, a bare `shoal up` could silently replace a production stack with t
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 
 from cli.api.client import DaemonClient
@@ -17,11 +18,15 @@ from cli.stack.checks.other_origin import find_other_files
 from cli.stack.confirm.announce import describe_context
 from cli.stack.confirm.confirmation import Confirmation
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.stack import is_own_development_stack
 from common.composefile.load import MergedComposeFiles
 
 
 def can_ask_about_target(session: CliSession, *, yes: bool) -> bool:
-    return is_interactive() and not yes and not session.connection_options.context
+    """A target that the command or SHOAL_HOST names is intended, and the terminal may be that of a CI job."""
+    options = session.connection_options
+    is_named = options.context or options.host or os.environ.get("SHOAL_HOST")
+    return is_interactive() and not yes and not is_named
 
 
 def check_remote_target(
@@ -47,5 +52,8 @@ def confirm_origin(
     client: DaemonClient, stack: str, files: ProjectFiles, services: Iterable[str], verb: str, *, prompt: bool
 ) -> None:
     """Prompt on a terminal, or else warn, if the stack was deployed from other files. Raises SilentExit if the user declines."""
-    deployed = DeployTargetNode(client).fetch_stack_summary(stack)
-    Confirmation(yes=not prompt).confirm(find_other_files(deployed, stack, files, services, verb))
+    node = DeployTargetNode(client)
+    deployed = node.fetch_stack_summary(stack)
+    findings = find_other_files(deployed, stack, files, services, verb)
+    if findings and not is_own_development_stack(node, deployed, files.directory):
+        Confirmation(yes=not prompt).confirm(findings)

@@ -10,6 +10,7 @@ from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
 from cli.names.services import Service, compose_service_name
+from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import display_service_name
@@ -27,6 +28,11 @@ class Forecast(NamedTuple):
 
     list_steps: Callable[[], list[Step]] = list
     describe_unfetched: Callable[[], list[str]] = list
+
+
+def is_own_development_stack(node: DeployTargetNode, deployed: StackSummaryJson, directory: str) -> bool:
+    """Return whether `directory` last deployed the stack, on a development node. As in Compose, its files then simply apply."""
+    return bool(deployed.get("Origin")) and not is_from_other_directory(deployed, directory) and node.is_development
 
 
 class DeployedStack:
@@ -107,6 +113,10 @@ class DeployedStack:
     def is_remote(self) -> bool:
         """Whether the daemon is reached over the network."""
         return self._node.client.is_remote
+
+    @property
+    def is_own_development_stack(self) -> bool:
+        return is_own_development_stack(self._node, self.summary, self._project.files.directory)
 
     @property
     def sees_project_files(self) -> bool:

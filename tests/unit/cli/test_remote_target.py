@@ -1,9 +1,11 @@
 """Tests that every command that changes a remote stack names its target, and that `down` and `watch` ask first."""
 
+import os
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import pytest
 
@@ -134,6 +136,9 @@ def test_local_daemon_is_named_only_through_a_context(run: Run) -> None:
 
 @pytest.mark.parametrize("command", ["down", "watch", "up --watch"])
 def test_terminal_is_asked_before_a_remote_change(run: Run, monkeypatch: pytest.MonkeyPatch, command: str) -> None:
+    host = os.environ["SHOAL_HOST"]
+    monkeypatch.delenv("SHOAL_HOST")
+    monkeypatch.setenv("DOCKER_HOST", host)
     assert run(command).has_changed, "a script is not asked"
 
     questions = []
@@ -148,6 +153,9 @@ def test_terminal_is_asked_before_a_remote_change(run: Run, monkeypatch: pytest.
     assert run(command, is_local=True).has_changed
     assert run(f"{command} --yes").has_changed
     assert run(f"--context production {command}").has_changed
+    assert run(f"-H {host} {command}").has_changed
+    with patch.dict(os.environ, SHOAL_HOST=host):
+        assert run(command).has_changed
     [question] = questions
     assert "stack shop on context default" in question
 
