@@ -80,6 +80,7 @@ class StoredVariables(NamedTuple):
     - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
     - `deployed`: by object, where its deployed settings came from (manager/stacks/deployed_sources.py).
     - `former`: the same from before `shoal down`, for the objects that have not been deployed since.
+    - `unset_at_removal`: the variables that the stack referred to, but had no value for, at the last `shoal down`.
     - `shared_with`: None, unless the project variables stand in for env files. It then lists the services that are known to rely on it.
     - `references`: by plain key, the plain keys that a value follows. It is None while a manager runs a version before 0.5.0.
     - `unused`: only filled in with `unused=1`.
@@ -96,6 +97,7 @@ class StoredVariables(NamedTuple):
     references: Mapping[str, Collection[str]] | None = None
     unused: UnusedVariables = UnusedVariables()
     former: Mapping[str, Mapping[str, Any]] = {}
+    unset_at_removal: Sequence[str] = ()
     unstorable: Mapping[str, Mapping[str, str]] = {}
     empty_files: Sequence[str] | None = None
     revision_id: str | None = None
@@ -110,6 +112,7 @@ class StoredVariables(NamedTuple):
             body["LocalDigests"],
             deployed=body.get("Deployed", {}),
             former=body.get("Former", {}),
+            unset_at_removal=body.get("UnsetAtRemoval", ()),
             shared_with=body.get("SharedWith"),
             references=body.get("References"),
             empty_files=body.get("EmptyFiles"),
@@ -124,6 +127,7 @@ class StoredVariables(NamedTuple):
             "LocalDigests": self.local_digests,
             "Deployed": self.deployed,
             "Former": self.former,
+            "UnsetAtRemoval": self.unset_at_removal,
             "SharedWith": self.shared_with,
             "References": self.references,
             "EmptyFiles": self.empty_files,

@@ -24,6 +24,7 @@ class StoredVariablesJson(TypedDict):
     LocalDigests: Mapping[str, Collection[str]]
     Deployed: NotRequired[Mapping[str, Mapping[str, Any]]]
     Former: NotRequired[Mapping[str, Mapping[str, Any]]]
+    UnsetAtRemoval: NotRequired[Sequence[str]]
     SharedWith: NotRequired[Collection[str] | None]
     References: NotRequired[Mapping[str, Collection[str]] | None]
     Unused: NotRequired[Sequence[str]]

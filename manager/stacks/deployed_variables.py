@@ -14,7 +14,7 @@ from manager.stacks.deployed_sources import describe_sources
 from manager.stacks.former_sources import find_former_sources
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.stale_deploy import identify_revision
-from manager.stacks.variable_scope import find_variable_scope, list_inherited_names
+from manager.stacks.variable_scope import find_variable_scope, find_variables_record, list_inherited_names
 from manager.stacks.variables import read_stored_variables, read_variable_set
 from manager.state.vault import Vault
 from manager.store.base import StoreView
@@ -30,6 +30,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         services += stack.current_revision.project.get("services", {})
         templates = unseal_templates(stack, stack.current_revision, vault)
 
+    record = find_variables_record(view, name)
     shared = project_variables(values)
     inherited = {service: list_inherited_names(scope, service, shared) for service in services}
     references = {key: [*expression.references.values()] for key, expression in expressions.items()}
@@ -39,6 +40,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         local_digests=_digest_local_values(name, templates.values()),
         deployed={key: describe_sources(template) for key, template in templates.items()},
         former=find_former_sources(view, name, vault),
+        unset_at_removal=record.unset_at_removal if record else (),
         shared_with=[*scope.withheld] if scope.is_shared else None,
         references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
         empty_files=None if find_outdated_manager(view, EMPTY_ENV_FILES) else empty_files,

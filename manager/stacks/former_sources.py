@@ -64,10 +64,24 @@ def record_stack_removal(
         record = create_variables_record(view, name)
 
     sealed = vault.seal(record.id, msgspec.json.encode(sources)) if sources else b""
-    updated = replace(record, sealed_sources=sealed, scope=find_scope_to_record(view, record, vault))
+    updated = replace(
+        record,
+        sealed_sources=sealed,
+        scope=find_scope_to_record(view, record, vault),
+        unset_at_removal=_list_unset_variables(view, record, vault),
+    )
     if not (sources or record.variables or record.empty_files or record.unapproved_user):
         return [DeleteObject(updated)]
     return [] if updated == record else [PutObject(updated)]
+
+
+def _list_unset_variables(view: StoreView, record: StackVariables, vault: Vault) -> list[str]:
+    """The next deploy is allowed to leave these at their defaults again (cli/stack/checks/first_deploy_variables.py)."""
+    stack = find_stack(view, record.spec.name)
+    if stack is None or not stack.revisions:
+        return record.unset_at_removal
+    templates = unseal_templates(stack, stack.current_revision, vault).values()
+    return sorted({name for template in templates for name, value in template.values.items() if not value})
 
 
 def _keeps_data(stack: str, owner: str, scope: VolumeScope | None) -> bool:

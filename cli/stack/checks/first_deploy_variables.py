@@ -16,7 +16,7 @@ from common.composefile.load import MergedComposeFiles
 
 
 def check_defaulted_variables(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
-    """An import from Compose is exempt, because it is compared with the running containers."""
+    """An import from Compose is exempt, because it is compared with the running containers. So is a default that ran before `down`."""
     compose = checkout.project.compose
     imported = {key: value for key, value in compose.variables.stored.values.items() if not is_project_key(key)}
     if stack.revision or not imported or checkout.project.import_choice == IMPORT_PROJECT:
@@ -26,6 +26,8 @@ def check_defaulted_variables(checkout: Checkout, stack: DeployedStack) -> list[
     names_by_file = defaultdict(list)
     for key, value in imported.items():
         file, name = split_variable_key(key)
+        if name in compose.variables.stored.unset_at_removal:
+            continue
         if name in settings and _is_unset(compose, name) and _would_change(compose, settings[name], name, value):
             names_by_file[file].append(name)
     return [

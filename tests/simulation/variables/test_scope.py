@@ -117,6 +117,25 @@ def test_first_deploy_stops_if_a_default_hides_an_imported_value(laptop: Checkou
     laptop.shoal("up -d")
 
 
+@pytest.mark.parametrize("down", ["down", "down -v"])
+def test_default_that_was_deployed_is_deployed_again_after_down(laptop: Checkout, clone: Checkout, down: str) -> None:
+    project = {"compose.yaml": "services: {web: {image: app, env_file: app.env, ports: ['${PORT:-8080}:80']}}"}
+    laptop.write(project | {"app.env": "PORT=80"})
+    for command in ("up -d", "env import app.env", "up -d", down, "down", "env set OTHER=1"):
+        laptop.shoal(command)
+    clone.write(project)
+    assert "WARNING" not in clone.shoal("up -d")
+    assert clone.service()["Endpoint"]["Ports"][0]["PublishedPort"] == 8080
+
+
+def test_default_cannot_replace_a_deployed_value_after_down(laptop: Checkout, clone: Checkout) -> None:
+    laptop.write(PROJECT | {"app.env": "KEY=hunter2"})
+    for command in ("env import app.env", "up -d --env-file app.env", "down"):
+        laptop.shoal(command)
+    clone.write(PROJECT)
+    assert "shoal env set .env:KEY" in clone.shoal("up -d", 1)
+
+
 @pytest.mark.parametrize("file", [".env", "app.env"])
 def test_named_env_file_outranks_its_imported_copy(laptop: Checkout, file: str) -> None:
     laptop.write({"compose.yaml": "services: {web: {image: app, environment: [A, B]}}", file: "A=1\nB=1"})
