@@ -2,9 +2,12 @@
 
 import shutil
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from copy import deepcopy
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import Result, Target
@@ -73,6 +76,50 @@ class CheckoutSteps:
         result = self._deploy_elsewhere("colleague", has_env_files=False)
         require(user.is_acceptable(result) and before == self._specs(), "committed-edit-deploys", result.output)
 
+        self._leave_git()
+
+    def do_rename_checkout(self, renamed: str) -> None:
+        """Deploy an uncommitted edit, and revert it under another name of the "host" or the "directory". A copy must stop."""
+        user = self._user
+        user.do_heal()
+        _commit_project(user.directory, [])
+        committed = user.file
+        user.do_edit("env", "next")
+        user.do_up()
+        before = self._specs()
+
+        with TemporaryDirectory(dir=user.directory.parent) as name:
+            copy = shutil.copytree(user.directory, Path(name, user.directory.name))
+            _git(copy, "reset", "--hard")
+            result = user.shoal("up", "--wait", directory=copy)
+        require(result.code and before == self._specs(), "clone-keeps-uncommitted-edit", result.output)
+
+        user.file = committed
+        with patch("socket.gethostname", return_value="renamed") if renamed == "host" else self._moved_directory():
+            result = user.shoal("up", "--wait")
+        require(
+            user.is_acceptable(result) and "nother checkout" not in result.output, "own-edit-reverts", result.output
+        )
+        user.check_up(result)
+
+        user.do_edit(
+            "env", "next"
+        )  # without .git, this is another checkout, which must not undo the edit after a rollback
+        self._leave_git()
+
+    @contextmanager
+    def _moved_directory(self) -> Iterator[None]:
+        user = self._user
+        original = user.directory
+        with TemporaryDirectory(dir=original.parent) as name:
+            user.directory = original.rename(Path(name, original.name))
+            try:
+                yield
+            finally:
+                user.directory = user.directory.rename(original)
+
+    def _leave_git(self) -> None:
+        user = self._user
         shutil.rmtree(user.directory / ".git")
         (user.directory / ".gitignore").unlink()
         user.do_up()

@@ -67,6 +67,7 @@ ACTIONS = {
     "down-volumes": 0.4,
     "checkouts": 0.5,
     "uncommitted": 0.4,
+    "rename-checkout": 0.3,
     "join-volumes": 0.5,
     "shutdown": 1.5,
     "partition": 1,
@@ -94,6 +95,7 @@ NEWER_ACTIONS = (
     "emergency",
     "checkouts",
     "uncommitted",
+    "rename-checkout",
     "shutdown",
     "import",
 )  # 0.3.0 lacks their features
@@ -240,6 +242,7 @@ class _Generator:
             "import": ["down-volumes", *self._import(), self._up()],
             "join-volumes": ["edit storage none", "edit uploads shared", "heal", "edit storage database", "planned-up"],
             "uncommitted": [f"uncommitted {self._choose('env', 'secret', 'config')}"],
+            "rename-checkout": [f"rename-checkout {self._choose('host', 'directory')}"],
             "checkouts": [self._checkouts()],
             "drain": [f"drain {node}"],
             "move": [self._maybe_interrupt(f"move {node}")],
