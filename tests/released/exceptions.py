@@ -26,6 +26,5 @@ KNOWN_BREAKS = {
     ("0.3.0", "missing-env-file"): KnownBreak("Separate env files", "env import --as", [Setup.NEW_NODE]),
     ("0.3.0", "rotate-env-file"): KnownBreak("Default in a first deploy", "env set .env:PASSWORD", [Setup.NEW_NODE]),
     ("0.3.0", "deleted-file"): KnownBreak("Files from 0.3.0", "got '/pages/2'", [Setup.NEW_CLIENT]),
-    ("0.3.0", "update"): KnownBreak("Incomplete checkouts", "Without compose.canary.yaml", CURRENT_CLIENT),
     ("0.4.0", "follow-user-variable"): KnownBreak("Role of commits", "shoal stack sync --approve"),
 }

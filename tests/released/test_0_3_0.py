@@ -47,7 +47,7 @@ def follow_deploy(node: Node) -> None:
 
 def follow_update(node: Node) -> None:
     with ExitStack() as cleanup, node.open_guide("update") as reader:
-        cleanup.callback(reader.run, "shoal down -p shop")  # a listed exception ends the guide early
+        cleanup.callback(reader.run, "shoal down -p shop")
         assert "version 1" in reader.run_through("VERSION=1 shoal up")
         assert "3 tasks will restart: environment.VERSION" in reader.run_through("shoal plan")
         assert "version 2" in reader.run_through("VERSION=2 shoal up")

@@ -22,12 +22,18 @@ from cli.stack.deployed.stack import DeployedStack
 
 Check = Callable[[Checkout, DeployedStack], list[Finding]]
 
+
+def _except_in_development(check: Check) -> Check:
+    """Exempt the directory that deployed the project to a development node."""
+    return lambda checkout, stack: [] if stack.is_own_development_stack else check(checkout, stack)
+
+
 CHECKS: tuple[Check, ...] = (
-    check_settings,
-    check_local_values,
-    check_split_variables,
-    check_origin,
-    check_missing_commit,
+    _except_in_development(check_settings),
+    _except_in_development(check_local_values),
+    _except_in_development(check_split_variables),
+    _except_in_development(check_origin),
+    _except_in_development(check_missing_commit),
     check_defaulted_variables,
     check_database_ports,
     check_unfetched_files,

@@ -82,7 +82,7 @@ class CheckoutSteps:
         """Deploy an uncommitted edit, and revert it under another name of the "host" or the "directory". A copy must stop."""
         user = self._user
         user.do_heal()
-        _commit_project(user.directory, [])
+        commit_project(user.directory, [])
         committed = user.file
         user.do_edit("env", "next")
         user.do_up()
@@ -90,7 +90,7 @@ class CheckoutSteps:
 
         with TemporaryDirectory(dir=user.directory.parent) as name:
             copy = shutil.copytree(user.directory, Path(name, user.directory.name))
-            _git(copy, "reset", "--hard")
+            run_git(copy, "reset", "--hard")
             result = user.shoal("up", "--wait", directory=copy)
         require(result.code and before == self._specs(), "clone-keeps-uncommitted-edit", result.output)
 

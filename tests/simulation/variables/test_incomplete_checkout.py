@@ -5,7 +5,8 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.simulation.variables.checkout import Checkout
+from cli.stack.deployed.node import DeployTargetNode
+from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline
 
 BASE = "services: {web: {image: app, volumes: ['data:/data', './media:/media']}, api: {image: app}}\nvolumes: {data: }"
 BOTH_FILES = "-f compose.yaml -f production.yaml"
@@ -50,7 +51,7 @@ def test_bare_up_stops_before_it_removes_production_settings(
 
     clone.shoal(f"up --no-start {BOTH_FILES}")
     assert clone.revision() == 1
-    clone.shoal("up -d", 1)
+    clone.shoal("up -d", 0 if loss.endswith("user") else 1)  # the file is now this checkout's own
 
 
 @pytest.mark.parametrize("flags", ["--yes", "-f compose.yaml"])
@@ -59,6 +60,77 @@ def test_explicit_command_removes_production_settings(laptop: Checkout, flags: s
     laptop.shoal(f"up --no-start {BOTH_FILES}")
     laptop.shoal(f"up --no-start {flags}")
     assert laptop.revision() == 2
+
+
+def service(settings: str) -> str:
+    return f"services: {{api: {{{settings}}}}}"
+
+
+@pytest.mark.parametrize(
+    "temporary",
+    [
+        service("environment: [READ_ONLY=yes]"),
+        service("deploy: {replicas: 1}"),
+        service("x-shoal: {web: {address: 'shop.example.com:80', maintenance: true}}"),
+        "services: {debugger: {image: app}}",
+    ],
+)
+def test_only_the_same_checkout_can_drop_a_temporary_file(laptop: Checkout, clone: Checkout, temporary: str) -> None:
+    api = "api: {image: app, deploy: {replicas: 2}, x-shoal: {web: 'shop.example.com:80'}}"
+    paths = "\nx-shoal: {paths: {./media: {copies: 1}}}"
+    tracked = {"compose.yaml": BASE.replace("api: {image: app}", api) + paths, "production.yaml": temporary}
+    deploy_and_clone(laptop, clone, tracked, {})
+    before = laptop.cluster.get(STACK_PATH)["Revisions"][-1]["Project"]
+    laptop.shoal(f"up --no-start {BOTH_FILES}")
+    if "debugger" not in temporary:
+        clone.shoal("up --no-start", 1)
+    assert "WARNING: Without production.yaml, these settings" in laptop.shoal("up --no-start")
+    assert laptop.cluster.get(STACK_PATH)["Revisions"][-1]["Project"] == before
+
+
+@pytest.mark.parametrize(
+    "production",
+    [
+        ROUTE,
+        service("labels: ['traefik.enable=false', 'traefik.http.routers.api.rule=Host(`a.example.com`)']"),
+        service("deploy: {replicas: 3}"),
+        service("deploy: {mode: global}"),
+        "volumes: {data: {x-shoal: {copies: 2}}}",
+        "x-shoal: {paths: {./media: {backup: {to: s3, every: 6h}}}}",
+    ],
+)
+def test_same_checkout_cannot_drop_routes_replicas_or_backups(laptop: Checkout, production: str) -> None:
+    laptop.write({"compose.yaml": BASE, "production.yaml": production})
+    laptop.shoal(f"up --no-start {BOTH_FILES}")
+    assert BOTH_FILES in laptop.shoal("up --no-start", 1)
+
+
+def test_file_that_a_lost_env_file_selected_is_not_temporary(laptop: Checkout) -> None:
+    selection = {".env": "COMPOSE_FILE=compose.yaml:production.yaml"}
+    laptop.write({"compose.yaml": BASE, "production.yaml": service("user: www")} | selection)
+    laptop.shoal("up --no-start")
+    (laptop.directory / ".env").unlink()
+    assert BOTH_FILES in laptop.shoal("up --no-start", 1)
+
+
+def test_development_node_questions_only_another_directory(
+    laptop: Checkout, clone: Checkout, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(DeployTargetNode, "is_development", True)
+    tracked = {
+        "compose.yaml": "services: {api: {image: app, env_file: [{path: app.env, required: false}]}}",
+        "production.yaml": service("deploy: {replicas: 3}"),
+    }
+    deploy_and_clone(laptop, clone, tracked, {"app.env": "DEBUG=1"})
+    clone.shoal("up --no-start", 1)
+
+    monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", decline)
+    laptop.shoal(f"up --no-start {BOTH_FILES}")
+    (laptop.directory / "app.env").unlink()
+    assert "WARNING" not in laptop.shoal("up --no-start")
+    assert laptop.environment("api") == {}
+    laptop.shoal(f"down {BOTH_FILES}")
 
 
 def test_other_files_that_change_no_setting_are_deployed(laptop: Checkout) -> None:

@@ -6,11 +6,13 @@ from unittest.mock import patch
 
 import pytest
 
+from common.fs.checkout_identity import CheckoutIdentity
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 
 UP = "up --no-start"
 OVERRIDE = "compose.override.yaml"
+EXTENDED = "services: {b: {environment: [KEY=sample]}}"
 
 
 def compose(web: str = "", rest: str = "") -> dict[str, str]:
@@ -23,7 +25,7 @@ LAYOUTS = {
     "env_file": (compose("env_file: .env") | {".env": "KEY=sample"}, ".env"),
     "reference": (compose("command: $URL") | {".env": "KEY=sample\nURL=db:${KEY}"}, ".env"),
     "compose": (compose("environment: [KEY=sample]"), "compose.yaml"),
-    "extends": (compose("extends: {file: b.yaml, service: b}") | {"b.yaml": "services: {b: {user: sample}}"}, "b.yaml"),
+    "extends": (compose("extends: {file: b.yaml, service: b}") | {"b.yaml": EXTENDED}, "b.yaml"),
     "secret": (compose("secrets: [key]", "secrets: {key: {file: key}}") | {"key": "sample"}, "key"),
 }
 each_layout = pytest.mark.parametrize("layout", LAYOUTS)
@@ -85,6 +87,93 @@ def test_commit_replaces_an_edit_only_after_the_edit_was_committed(team: Team, l
         team.repository.commit({})
     team.clone().shoal(UP)
     assert team.laptop.revision() == 2
+
+
+@pytest.mark.parametrize(
+    ("web", "rest", "code"),
+    [
+        ("user: VALUE", "", 0),
+        ("environment: [KEY=VALUE]", "", 1),
+        ("env_file: VALUE.env", "", 1),
+        ("secrets: [{source: key, target: VALUE}]", "secrets: {key: {file: first.env}}", 1),
+        ("secrets: [key]", "secrets: {key: {file: VALUE.env}}", 1),
+        ("configs: [key]", "configs: {key: {content: VALUE}}", 1),
+    ],
+)
+def test_commit_wins_over_an_edit_of_the_same_setting_unless_it_can_be_a_secret(
+    team: Team, web: str, rest: str, code: int
+) -> None:
+    def version(value: str) -> dict[str, str]:
+        return compose(web.replace("VALUE", value), rest.replace("VALUE", value))
+
+    team.repository.commit(version("first") | {f"{name}.env": f"KEY={name}" for name in ("first", "hot", "reviewed")})
+    team.repository.write(version("hot"))
+    team.laptop.shoal(UP)
+    team.repository.commit(version("first") | {"README": "an unrelated commit"})
+    team.clone().shoal(UP, 1)
+
+    team.repository.commit(version("reviewed"))
+    team.clone().shoal(UP, code)
+
+
+@pytest.mark.parametrize("web", ["env_file: .env", "command: $KEY"])
+def test_advice_for_a_tracked_env_file_lets_later_commits_change_it(team: Team, web: str) -> None:
+    team.repository.commit(compose(web) | {".env": "KEY=sample"})
+    team.laptop.write({".env": "KEY=hunter2"})
+    team.laptop.shoal(UP)
+    assert "`shoal env set -p shop KEY`" in team.clone().shoal(UP, 1)
+    team.laptop.shoal("env set -p shop KEY=hunter2")
+
+    team.repository.commit({".env": "KEY=sample\nMODE=2"})
+    team.clone().shoal(UP)
+    assert "hunter2" in str(team.laptop.container())
+    assert team.laptop.environment("api") == {"MODE": "2"}
+
+
+@each_layout
+def test_renamed_checkout_on_a_renamed_host_can_revert_its_edit_but_a_copy_cannot(team: Team, layout: str) -> None:
+    team.deploy_edit(layout)
+    laptop = team.laptop
+    original = laptop.directory
+    edit(laptop, layout, "sample")
+    renamed = original.rename(original.with_name("renamed"))
+    shutil.copytree(renamed, original)
+    assert "uncommitted edit" in laptop.shoal(UP, 1)
+
+    laptop.directory = renamed
+    with patch("socket.gethostname", return_value="renamed"):
+        assert "WARNING" not in laptop.shoal(UP)
+    assert laptop.revision() == 2
+
+
+def test_checkout_can_revert_the_edit_that_it_deployed_with_0_5_0(team: Team) -> None:
+    with patch.object(CheckoutIdentity, "id", property(lambda identity: identity._legacy_source_id)):
+        team.deploy_edit("compose")
+    edit(team.laptop, "compose", "sample")
+    team.clone().shoal(UP, 1)
+    team.laptop.shoal(UP)
+
+
+def test_moved_project_removes_its_own_services(laptop: Checkout) -> None:
+    parent = laptop.directory
+    laptop.directory = parent / "shop"
+    laptop.directory.mkdir()
+    (laptop.directory / "compose.yaml").write_text("services: {web: {image: app}, api: {image: app}}")
+    laptop.shoal(UP)
+
+    laptop.directory = parent.rename(parent.with_name("moved")) / "shop"
+    (laptop.directory / "compose.yaml").write_text("services: {web: {image: app}}")
+    assert "deployed from" not in laptop.shoal(UP)
+    assert [service["Spec"]["Name"] for service in laptop.cluster.get("/services")] == ["shop_web"]
+
+
+def test_job_without_git_can_remove_its_override_file_in_a_new_directory_at_the_same_path(laptop: Checkout) -> None:
+    (laptop.directory / "compose.yaml").write_text(compose()["compose.yaml"])
+    laptop.write({OVERRIDE: "services: {web: {deploy: {replicas: 2}}}"})
+    laptop.shoal(UP)
+    earlier = laptop.directory.rename(laptop.directory.with_name("earlier"))
+    shutil.copytree(earlier, laptop.directory, ignore=shutil.ignore_patterns(OVERRIDE))
+    laptop.shoal(UP)
 
 
 @each_layout

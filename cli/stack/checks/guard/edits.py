@@ -1,21 +1,24 @@
 """Finds the settings that would change because they came from an uncommitted edit in another checkout.
 
 A checkout with its own edit of the same setting replaces it on purpose, as does a CI job that writes a new tag for every deploy.
+So does a commit that changes the setting, unless it could replace a secret with a sample.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.settings import Setting
 from cli.stack.checkout.sources import COMPOSE, INCLUDED, Source
-from cli.stack.checkout.value_files import CONTENT, ENV_FILE, INTERPOLATION, ValueRead
+from cli.stack.checkout.value_files import CONTENT, ENV_FILE, ValueRead
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from cli.stack.checks.guard.other_files import has_explicit_files
-from common.compose.variables import PROJECT_TEMPLATE
+from common.compose.variables import DOTENV, PROJECT_TEMPLATE, is_project_key, split_variable_key
+
+_SECRET_HOLDERS = ("environment", "env_file", "secrets", "configs")  # sections, and keys of a service
 
 
 def find_lost_edits(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
@@ -33,17 +36,26 @@ def find_lost_edits(checkout: Checkout, last: LastDeploy) -> Iterator[Unintended
     comparison = _ComposeEdits(checkout)
     for owner, source in foreign:
         if source.kind in (COMPOSE, INCLUDED):
-            cause = _describe_edit(checkout, source)._replace(stops_script=not _may_be_generated(checkout, source))
+            cause = _describe_edit(source.file)._replace(stops_script=not _may_be_generated(checkout, source))
             for setting in comparison.find_lost(owner, source):
                 if not last.changes.keeps(setting):
                     yield UnintendedChange(cause, setting)
 
     names = [name for _, source in foreign if source.kind == ENV_FILE for name in source.edits]
+    yield from _find_lost_values(checkout, last, names)
+
+
+def _find_lost_values(checkout: Checkout, last: LastDeploy, names: Sequence[str]) -> Iterator[UnintendedChange]:
+    causes: dict[str, Cause] = {}  # by file, so that one message lists all of its variables
     for read in checkout.reads.find_all(names):
         for source in last.find_value_sources(read):
-            if _loses_edited_value(checkout, read, source) and not last.changes.keeps(read.setting):
-                variable = "" if read.kind == CONTENT else read.name
-                yield UnintendedChange(_describe_edit(checkout, source), read.setting, variable)
+            if not _loses_edited_value(checkout, read, source) or last.changes.keeps(read.setting):
+                continue
+            if read.kind == CONTENT:
+                yield UnintendedChange(_describe_edit(source.file), read.setting)
+            else:
+                cause = _describe_edit(source.file)._replace(remedy=_advise_storing(checkout, source, read.name))
+                yield UnintendedChange(causes.setdefault(source.file, cause), read.setting, read.name)
 
 
 def _may_be_generated(checkout: Checkout, source: Source) -> bool:
@@ -76,6 +88,8 @@ class _ComposeEdits:
                 continue
             if digest != committed and not (digest and has_git):
                 continue  # a commit has removed the setting, or a directory without Git has its own value
+            if digest != committed and self._checkout.commit != source.commit and not _can_hold_secret(setting):
+                continue  # a commit has its own value
             if not self._was_committed(setting, source):
                 yield setting
 
@@ -88,6 +102,12 @@ class _ComposeEdits:
             ]
         versions = filter(None, self._histories[source.commit])
         return any(version.get(setting, "") == source.digests.get(setting.key) for version in versions)
+
+
+def _can_hold_secret(setting: Setting) -> bool:
+    section, _, _ = setting.owner.partition(".")
+    key, _, _ = setting.key.partition(".")
+    return section in _SECRET_HOLDERS or key in _SECRET_HOLDERS
 
 
 def _loses_edited_value(checkout: Checkout, read: ValueRead, source: Source) -> bool:
@@ -112,9 +132,20 @@ def _loses_edited_value(checkout: Checkout, read: ValueRead, source: Source) -> 
     return all(version.get(read.name, "") != deployed for version in supplier.read_history(source.commit))
 
 
-def _describe_edit(checkout: Checkout, source: Source) -> Cause:
+def _describe_edit(file: str) -> Cause:
     remedy = "Commit the edit there and pull it with its history, or repeat it here."
-    if source.kind in (INTERPOLATION, ENV_FILE):
-        command = f"shoal env import -p {checkout.project.name} {shlex.quote(source.file)}"
-        remedy = f"Run `{command}` there, or repeat the edit here."
-    return Cause(f"Another checkout deployed an uncommitted edit of {source.file}, which this would undo:", remedy)
+    return Cause(f"Another checkout deployed an uncommitted edit of {file}, which this would undo:", remedy)
+
+
+def _advise_storing(checkout: Checkout, source: Source, name: str) -> str:
+    """An import would hide the later commits of a tracked file. Only `.env` can have single values overridden instead."""
+    stack = checkout.project.name
+    if source.tracked and source.file == DOTENV:
+        stored = checkout.project.compose.variables.stored.values
+        is_in_other_file = any(split_variable_key(key)[1] == name for key in stored if not is_project_key(key))
+        key = f"{DOTENV}:{name}" if is_in_other_file else name
+        return f"Store each deployed value, as with `shoal env set -p {stack} {key}`, or repeat the edit here."
+
+    command = f"shoal env import -p {stack} {shlex.quote(source.file)}"
+    effect = " Deploys ignore the commits of an imported file." if source.tracked else ""
+    return f"Run `{command}` there, or repeat the edit here.{effect}"

@@ -19,6 +19,7 @@ from cli.stack.checkout.sources import (
 )
 from cli.stack.checkout.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from cli.stack.deployed.stack import DeployedStack
+from common.compose.names import Sections
 from common.compose.variables import split_variable_key, variable_key
 
 if TYPE_CHECKING:
@@ -67,10 +68,32 @@ class LastDeploy:
     def _followed_commit(self) -> str | None:
         return self._stack.detail.get("Commit") if self._stack.detail else None
 
+    @property
+    def _deployed_project(self) -> Sections:
+        return self._revisions[-1].get("Project", {}) if self._revisions else {"services": {}}
+
     @cached_property
     def changes(self) -> SettingChanges:
-        project = self._revisions[-1].get("Project", {}) if self._revisions else {"services": {}}
-        return SettingChanges(project, self.directory, self._project.compose)
+        return SettingChanges(self._deployed_project, self.directory, self._project.compose)
+
+    @cached_property
+    def loses_protection(self) -> bool:
+        """Whether the deploy removes a route, replicas or a backup schedule."""
+        from cli.stack.checks.guard.protections import removes_protection  # most deploys do not get here
+
+        services = self._deployed_project["services"]
+        active = {name: service for name, service in services.items() if name not in self._project.inactive}
+        return removes_protection({**self._deployed_project, "services": active}, self._project.compose)
+
+    @property
+    def has_lost_selection(self) -> bool:
+        """Whether an env file that may have set COMPOSE_FILE is missing now."""
+        files = [
+            file
+            for file in self._env_files
+            if not self.has_variable_names or "COMPOSE_FILE" in self._names.get(file, ())
+        ]
+        return not all(self._checkout.files.named(file).exists for file in files)
 
     @property
     def has_followed_commit(self) -> bool:

@@ -51,6 +51,13 @@ def _is_withdrawn(checkout: Checkout, last: LastDeploy, source: Source) -> bool:
     return last.is_own(source) or (not last.is_other_directory and _is_dropped_by_commit(checkout, source))
 
 
+def _is_temporary(checkout: Checkout, last: LastDeploy, source: Source) -> bool:
+    """Return whether this checkout added the file to a deploy, as with -f, and the stack stays as available without it."""
+    if source.chosen_by != BY_USER or checkout.project.is_followed or not checkout.identity.matches(source.checkout):
+        return False
+    return not (last.has_lost_selection or last.loses_protection)
+
+
 def _is_dropped_by_commit(checkout: Checkout, source: Source) -> bool:
     choices = (source.chosen_by, checkout.chosen_by)
     is_deselected = BY_COMMIT in choices and BY_USER not in choices
@@ -116,7 +123,9 @@ def _describe_unread_file(checkout: Checkout, last: LastDeploy, source: Source) 
         remedy = _advise_files(checkout, [*dict.fromkeys([*last.compose_files, source.file])])
     else:
         remedy = "Copy the file from the checkout that deployed it, or commit it there."
-    return Cause(f"Without {source.file}, these settings would change:", remedy, affects_stack=True)
+
+    reason = f"Without {source.file}, these settings would change:"
+    return Cause(reason, remedy, affects_stack=True, stops_script=not _is_temporary(checkout, last, source))
 
 
 def _advise_files(checkout: Checkout, names: Sequence[str]) -> str:
