@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common.clock import pending_deadline
 from common.compose.service_names import cluster_service_name
-from common.model import EPOCH, Revision, Service, Stack, TaskSpec
+from common.model import EPOCH, Revision, Service, Stack, Task, TaskSpec, TaskState
 from common.model.stack import (
     COMPLETED,
     DEPLOYING,
@@ -40,6 +40,9 @@ from manager.state.task_counts import permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
 
 MAX_ERROR_LENGTH = 1000  # characters
+_SCALE_DOWN_WAIT = timedelta(
+    seconds=25
+)  # for draining and the default grace period; a longer stop must not time a deploy out
 
 
 def advance_stack(view: StoreView, stack: Stack) -> Stack:
@@ -88,10 +91,19 @@ def advance_progress(view: StoreView, progress: ServiceProgress, *, is_current: 
 
     current = health.assess_health(view, service)
     if is_ready(view, service, current) and not monitor_deadline(view, service):
-        return _reached(service, progress, current)
+        return progress if _is_scaling_down(view, service, progress) else _reached(service, progress, current)
     if progress.state == DEPLOYING and (current.state in (health.FAILING, health.FAILED) or current.dependency_failed):
         return replace(progress, state=FAILED, error=current.reason[:MAX_ERROR_LENGTH])
     return progress
+
+
+def _is_scaling_down(view: StoreView, service: Service, progress: ServiceProgress) -> bool:
+    """Return whether the deploy waits for removed replicas. The service's health ignores them, but `service ls` counts them."""
+    if progress.state != DEPLOYING or is_job(service):
+        return False
+    removed = (task for task in view.find(Task, "service", service.id) if task.desired_state is TaskState.REMOVE)
+    running = (task for task in removed if task.status.state is TaskState.RUNNING)
+    return any(pending_deadline(task.updated_at, _SCALE_DOWN_WAIT, view.now) for task in running)
 
 
 def _has_completed_late(view: StoreView, service: Service, progress: ServiceProgress) -> bool:

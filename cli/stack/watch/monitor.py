@@ -131,8 +131,7 @@ class DeploymentMonitor:
         """Wait until all services converge, one fails, or `timeout` seconds pass. Return whether they converged.
 
         A service that waits for a user's approval counts as converged. Automatic rollbacks are awaited, so that the failure
-        describes the final state. So are the tasks that a lower replica count stops, as in Compose, but a timeout does not fail
-        because of those. With `strict`, or if an update has failed, raise DeployFailed instead of returning False.
+        describes the final state. With `strict`, or if an update has failed, raise DeployFailed instead of returning False.
         """
         started_at = self._client.clock.monotonic()
         for states in self.watch_health():
@@ -140,8 +139,7 @@ class DeploymentMonitor:
             self._show_slow_starts(lines)
             failed = self._find_failed(states)
             pending = [name for name, health in states.items() if not (health.is_healthy or health.awaits_approval)]
-            is_complete = not pending and not any(map(self._has_surplus_tasks, self._services.values()))
-            is_decided = (failed or is_complete) and not self._is_rolling_back(states)
+            is_decided = (failed or not pending) and not self._is_rolling_back(states)
             if is_decided or (timeout and self._client.clock.monotonic() - started_at > timeout):
                 break
         lines.finish()
@@ -179,14 +177,6 @@ class DeploymentMonitor:
         if blocked:
             raise self.describe_failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         _warn_about_failures(states)
-
-    def _has_surplus_tasks(self, service: Service) -> bool:
-        """Return whether removed replicas still run. The service's health ignores them, but `service ls` counts them."""
-        counts = service.get("ServiceStatus") or {}
-        if counts.get("RunningTasks", 0) <= counts.get("DesiredTasks", 0):
-            return False
-        removed = self._client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["remove"]})
-        return any(task["Status"]["State"] == "running" for task in removed)
 
     def _has_update_failed(self, name: str, health: ServiceHealth) -> bool:
         """Return whether the deploy has updated the service to a failing version, even if the managers keep that version."""

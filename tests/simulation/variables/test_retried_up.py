@@ -34,10 +34,10 @@ def test_failed_service_can_be_deployed_by_the_name_in_its_error(laptop: Checkou
     assert laptop.shoal("service ls --format '{{.Name}} {{.Replicas}}'").split() == ["shop_web", "2/2"]
 
 
-def test_up_waits_for_the_replicas_that_it_removes(laptop: Checkout) -> None:
-    laptop.cluster.world.behavior = lambda task: Behavior(stop_time=20)
+@pytest.mark.parametrize(("stop_time", "replicas"), [(20, "1/1"), (600, "2/1")])
+def test_up_waits_briefly_for_the_replicas_that_it_removes(laptop: Checkout, stop_time: int, replicas: str) -> None:
+    laptop.cluster.world.behavior = lambda task: Behavior(stop_time=stop_time)
     laptop.write({"compose.yaml": "services: {web: {image: app}}"})
-    for flags, replicas in (("", "1/1"), ("--wait-timeout 10", "2/1")):
-        laptop.shoal("up --wait --scale web=2")
-        laptop.shoal(f"up --wait {flags}")
-        assert laptop.shoal("service ls --format '{{.Replicas}}'").strip() == replicas
+    laptop.shoal("up --wait --scale web=2")
+    laptop.shoal("up --wait --wait-timeout 30")
+    assert laptop.shoal("service ls --format '{{.Replicas}}'").strip() == replicas
