@@ -1,5 +1,7 @@
 """Follows the development guide, with one lab host as the laptop and another as the server."""
 
+import re
+
 from examples.lab.host import Host
 from tests.harness.manual import Reader, manual_lab
 from tests.harness.wait import until
@@ -10,6 +12,15 @@ def make_development_node(laptop: Host) -> None:
     laptop.stop()
     laptop.run("sh", "-c", "mkdir -p /etc/shoal && echo 'dev = true' >> /etc/shoal/shoald.toml")
     laptop.start()
+
+
+def connect_docker_tools(reader: Reader, laptop: Host) -> None:
+    reader.run("mkdir /var/run/docker.sock")
+    reader.run_block("docker.sock", {"sudo systemctl restart shoald": "", "sudo ": ""})
+    laptop.stop()
+    laptop.start()
+    mount = "-v /var/run/docker.sock:/socket"
+    reader.run(f"env -u DOCKER_HOST docker run --rm --pull never {mount} nginx test -S /socket")
 
 
 def create_production_context(reader: Reader, server: Host) -> None:
@@ -33,8 +44,13 @@ def test_develop_guide_goes_to_production_and_back() -> None:
         until(lambda: wait_for_page(laptop, "localhost:8000") == "Edited", "the edit is served", every=0.5)
         reader.run("kill $(cat pid)")
 
+        connect_docker_tools(reader, laptop)
         create_production_context(reader, server)
         assert "Edited" in reader.run_through("curl 203")
+        assert {"DEBUG=1", "SECRET_KEY=development"} <= {*reader.run("shoal compose exec web env").split()}
+        environment = reader.run("shoal --context production compose exec web env")
+        assert "DEBUG" not in environment
+        assert re.search("^SECRET_KEY=[0-9a-f]{64}$", environment, re.M)
 
         reader.run("shoal --context production exec web sh -c 'echo photo > /www/uploads/photo'")
         reader.run_through("compose cp")
