@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from common.model import ContainerSpec, ServiceSpec
+if TYPE_CHECKING:  # the client imports this module, and the model would slow down every command
+    from common.model import ServiceSpec
 
 SERVICE_PREFIX = "service:"
 CONTAINER_PREFIX = "container:"
@@ -44,7 +45,9 @@ def is_valid_volume_source(entry: str) -> bool:
 
 
 def list_single_node_settings(spec: ServiceSpec) -> Iterator[SingleNodeSetting]:
-    container = spec.task_template.container_spec or ContainerSpec()
+    container = spec.task_template.container_spec
+    if container is None:
+        return
     for network in container.local_networks:
         yield SingleNodeSetting("networks", network.target, "create the network with the overlay driver")
     for key, field in NAMESPACE_FIELDS.items():
