@@ -259,13 +259,13 @@ DATA_STOPS = [
         lack_deployed_submodule,
         "this checkout lacks a part of its commit",
         [Remedy(INIT_SUBMODULES, Team.add_git_step, SITE_VOLUME)],
-        inapplicable="git sparse-checkout",
+        also_quotes="git sparse-checkout",
     ),
     Stop(
         check_out_sparsely,
         "this checkout lacks a part of its commit",
         [Remedy("git sparse-checkout", Team.add_git_step, SITE_VOLUME)],
-        inapplicable=INIT_SUBMODULES,
+        also_quotes=INIT_SUBMODULES,
     ),
     Stop(
         change_file_that_the_application_wrote,
@@ -280,7 +280,7 @@ DATA_STOPS = [
         hide_directory_on_a_node,
         "would get a new volume",
         [SET_CONTENT, choose_content("data", SITE_VOLUME), choose_content("files", SITE_VOLUME)],
-        inapplicable="shoal up --import",
+        also_quotes="shoal up --import",
     ),
     Stop(
         mount_large_directory,
@@ -313,6 +313,6 @@ DATA_STOPS = [
         import_with_differences,
         "would differ from the running project",
         [Remedy("--yes", leave_docker(accept_import), "shop_data")],
-        inapplicable="shoal plan --import",
+        also_quotes="shoal plan --import",
     ),
 ]

@@ -94,6 +94,17 @@ def record_edits(team: Team, text: str) -> None:
     team.run_there(command)
 
 
+def edit_file_of_env_file_option(team: Team) -> None:
+    team.up += " --env-file hosting.env"
+    team.deploy(REFERENCE | {"hosting.env": SAMPLE}, {"hosting.env": PRIVATE})
+
+
+def store_and_drop_option(team: Team, text: str) -> None:
+    (command,) = re.findall(r"`(shoal env [^`]+ [^`]+)`", team.fail())
+    team.run_there(command)
+    team.drop_flags(text)
+
+
 def follow_repository_after_a_deploy_with_shell_values(team: Team) -> None:
     def push(job: Clone) -> str:
         return team.cluster.push("shop", {"compose.yaml": (job.directory / "compose.yaml").read_text()})
@@ -226,6 +237,12 @@ SETTING_STOPS = [
     ),
     Stop(edit_dotenv, LOST_EDIT, [keep_secret("shoal env"), repeat(".env"), ACCEPT_SAMPLE]),
     Stop(edit_env_file, LOST_EDIT, [keep_secret("shoal env"), repeat("app.env"), ACCEPT_SAMPLE]),
+    Stop(
+        edit_file_of_env_file_option,
+        LOST_EDIT,
+        [keep_secret("--env-file", store_and_drop_option), repeat("hosting.env"), ACCEPT_SAMPLE],
+        also_quotes="shoal env import",
+    ),
     Stop(
         edit_dotenv_before_an_upgrade,
         "and had other values for",

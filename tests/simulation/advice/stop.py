@@ -18,13 +18,13 @@ class Remedy(NamedTuple):
 class Stop(NamedTuple):
     """`prepare` brings about the situation in which the team's script stops with a message that contains `says`.
 
-    `inapplicable` is a command that the message names for another situation.
+    `also_quotes` is a command without a remedy of its own, because it is a step of one or applies to another situation.
     """
 
     prepare: Callable[[Team], None]
     says: str
     remedies: Sequence[Remedy]
-    inapplicable: str = ""
+    also_quotes: str = ""
 
 
 def accept(has: str = "", lacks: str = "") -> Remedy:

@@ -47,7 +47,7 @@ def team(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Team]:
 
 def read_advice(message: str, stop: Stop, remedy: Remedy) -> str:
     quoted = re.findall(r"`([^`]+)`", message)
-    known = tuple(filter(None, (*(each.quote for each in stop.remedies), stop.inapplicable)))
+    known = tuple(filter(None, (*(each.quote for each in stop.remedies), stop.also_quotes)))
     for text in quoted:
         if COMMAND_OR_SETTING.match(text) and not COMMAND_NAME.fullmatch(text):
             assert text.startswith(known), f"no remedy follows `{text}`"

@@ -140,12 +140,17 @@ def _describe_edit(file: str) -> Cause:
 def _advise_storing(checkout: Checkout, source: Source, name: str) -> str:
     """An import would hide the later commits of a tracked file. Only `.env` can have single values overridden instead."""
     stack = checkout.project.name
+    alternative = "or repeat the edit here"
+    if source.tracked and checkout.project.compose.variables.layers.source_of(name) == "--env-file":
+        # The option would put the committed value above the stored one.
+        alternative = f"and deploy without `--env-file {shlex.quote(source.file)}`. Alternatively, repeat the edit here"
+
     if source.tracked and source.file == DOTENV:
         stored = checkout.project.compose.variables.stored.values
         is_in_other_file = any(split_variable_key(key)[1] == name for key in stored if not is_project_key(key))
         key = f"{DOTENV}:{name}" if is_in_other_file else name
-        return f"Store each deployed value, as with `shoal env set -p {stack} {key}`, or repeat the edit here."
+        return f"Store each deployed value, as with `shoal env set -p {stack} {key}`, {alternative}."
 
     command = f"shoal env import -p {stack} {shlex.quote(source.file)}"
     effect = " Deploys ignore the commits of an imported file." if source.tracked else ""
-    return f"Run `{command}` there, or repeat the edit here.{effect}"
+    return f"Run `{command}` there, {alternative}.{effect}"
