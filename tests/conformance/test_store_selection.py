@@ -9,7 +9,7 @@ import pytest
 from common.errors import Unavailable
 from common.identity import NodeIdentity
 from common.identity.identity import standalone_identity
-from common.model import Cluster, Node, NodeSpec, Service, ServiceSpec, Task, TaskState
+from common.model import Cluster, Network, NetworkSpec, Node, NodeSpec, Service, ServiceSpec, Task, TaskState
 from common.net.etcd_probe import probe_etcd
 from common.net.store_api import RAFT_LOCATION, StoreLocation
 from common.protocol.assignment_journal import JOURNAL_FILE, AssignmentJournal
@@ -172,9 +172,13 @@ async def test_shared_raft_log_is_not_judged_by_its_snapshot(tmp_path: Path) -> 
     await check_log_with_standalone_snapshot(tmp_path, ["node", "second", "third"])
 
 
+INGRESS = Network(id="ingress", spec=NetworkSpec(name="ingress", ingress=True))
+
+
 def assign_task(root: Path, node_id: str = "node") -> None:
     task = Task(id="task", service_id="web", node_id=node_id, desired_state=TaskState.RUNNING)
-    AssignmentJournal(root / JOURNAL_FILE).save(Assignments(tasks={task.id: task}), None)
+    assignments = Assignments(tasks={task.id: task}, networks={INGRESS.id: INGRESS})
+    AssignmentJournal(root / JOURNAL_FILE).save(assignments, None)
 
 
 async def test_only_a_new_node_starts_with_an_empty_store(server: EtcdCluster, tmp_path: Path) -> None:
@@ -202,4 +206,14 @@ async def test_raft_log_without_the_running_services_is_refused(tmp_path: Path) 
         await store.commit([PutObject(Service(id="web", spec=ServiceSpec(name="web")))])
 
     async with open_store(RaftLog(tmp_path / "raft", "node")) as store:
+        await selector.check_opened(RAFT_LOCATION, store)
+
+
+async def test_node_that_missed_the_removal_of_its_last_service_starts(tmp_path: Path) -> None:
+    assign_task(tmp_path)
+    selector = selection.StoreSelector(DaemonSettings(root=tmp_path), STANDALONE, [], AsyncMock())
+    async with open_store(RaftLog(tmp_path / "raft", "node")) as store:
+        await store.commit(
+            [PutObject(Cluster(id="own", implicit=True)), PutObject(Node(id="node")), PutObject(INGRESS)]
+        )
         await selector.check_opened(RAFT_LOCATION, store)

@@ -2,7 +2,7 @@
 
 The node's record decides, and the `store` setting can only supply other endpoints for the same state. A node without a record asks
 the other managers, or looks for its state in the configured etcd and then on its disk. A standalone node may have used both,
-so the store must also know the services that the node runs. Only a node that has never had any state starts with an empty store.
+so the store must also be the one that assigned its tasks. Only a node that has never had any state starts with an empty store.
 If the state is not found, the manager does not start, so the containers keep running.
 """
 
@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError, Unavailable
 from common.identity import NodeIdentity
-from common.model import Cluster, Node, Service, TaskState
+from common.model import Cluster, Network, Node, Service, TaskState
 from common.net.store_api import RAFT_LOCATION, StoreLocation
 from common.protocol.assignment_journal import JOURNAL_FILE, AssignmentJournal
 from common.settings import DaemonSettings
@@ -80,19 +80,20 @@ class StoreSelector:
         is_standalone_log = any(cluster.implicit for cluster in view.all(Cluster))
         if self.identity.cluster_id and is_standalone_log and not holds_node_state(view, self.identity):
             raise self._state_not_found()
-        if not _knows_services(view, await self._list_running_services()):
+        if not _knows_assignments(view, await self._list_assigned_ids()):
             raise self._state_not_found()
 
-    async def _list_running_services(self) -> set[str]:
-        """Return the IDs of the services that a standalone node was last assigned to run."""
+    async def _list_assigned_ids(self) -> set[str]:
+        """Return the IDs of the services and networks that a standalone node was last assigned, if it was to run any task."""
         if self.identity.cluster_id:
             return set()  # the cluster ID identifies a member's store
         assignments = await asyncio.to_thread(AssignmentJournal(self.settings.root / JOURNAL_FILE).load)
-        return {
+        services = {
             task.service_id
             for task in assignments.tasks.values()
             if task.node_id == self.identity.node_id and task.desired_state == TaskState.RUNNING
         }
+        return {*services, *assignments.networks} if services else set()
 
     def _activate_restored_state(self) -> None:
         """Switch to the Raft log that a restore has staged for this identity, if there is one."""
@@ -119,9 +120,9 @@ class StoreSelector:
 
         # Several new nodes can have the same settings, so the prefix itself is left to the one that runs `swarm init`.
         standalone = replace(configured, prefix=f"{configured.prefix}/standalone/{self.identity.node_id}")
-        services = await self._list_running_services()
+        assigned_ids = await self._list_assigned_ids()
         for location in (configured, standalone):
-            contents = await self._read_etcd(location, services)
+            contents = await self._read_etcd(location, assigned_ids)
             if not contents.error:
                 return location
             if not contents.is_readable:
@@ -132,7 +133,7 @@ class StoreSelector:
         return standalone
 
     async def _require_new_node(self) -> None:
-        if self.identity.cluster_id or not self.identity.records_store or await self._list_running_services():
+        if self.identity.cluster_id or not self.identity.records_store or await self._list_assigned_ids():
             raise self._state_not_found()
 
     def _state_not_found(self) -> Unavailable:
@@ -184,7 +185,7 @@ class StoreSelector:
             )
         return ""
 
-    async def _read_etcd(self, location: StoreLocation, services: Collection[str] = ()) -> _EtcdContents:
+    async def _read_etcd(self, location: StoreLocation, assigned_ids: Collection[str] = ()) -> _EtcdContents:
         from manager.store.etcd.factory import create_etcd_client
         from manager.store.etcd.inspection import read_etcd_state
 
@@ -196,16 +197,16 @@ class StoreSelector:
             return _EtcdContents(error.message)
 
         view = LiveStoreView(machine.tables, datetime.now(UTC))
-        if holds_node_state(view, self.identity) and _knows_services(view, services):
+        if holds_node_state(view, self.identity) and _knows_assignments(view, assigned_ids):
             return _EtcdContents("", True, etcd_id, view.revision, has_migrated=machine.migration is not None)
         problem = "holds another cluster" if view.count(Cluster) else "is empty"
         remedy = "restore etcd from a snapshot, or set store to the endpoints that hold this cluster's state"
         return _EtcdContents(f"{location} {problem}: {remedy}", is_readable=True)
 
 
-def _knows_services(view: StoreView, services: Collection[str]) -> bool:
-    """Return whether the view has any of the services. One is enough, because the node may have missed the removal of others."""
-    return not services or any(view.get(Service, service) for service in services)
+def _knows_assignments(view: StoreView, ids: Collection[str]) -> bool:
+    """Return whether the view has any of the objects. The node may have missed the removal of all but the ingress network."""
+    return not ids or any(view.get(Service, id) or view.get(Network, id) for id in ids)
 
 
 def holds_node_state(view: StoreView, identity: NodeIdentity) -> bool:
