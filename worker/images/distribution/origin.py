@@ -143,7 +143,8 @@ class ImagePullSource:
     def may_reuse_layer(self, layer: Layer, descriptor: Descriptor) -> bool:
         """Return whether an unpacked layer may replace the manifest's blob, although a config can claim any diff ID."""
         if self._confined and self._serving_registry is not None:
-            return layer.digest == descriptor.digest
+            is_verified = self._sharing.provenance.has_blob(self.reference.name, layer.digest)
+            return is_verified or layer.digest == descriptor.digest
         return self._sharing.may_reuse(self.blob_request(layer.digest))
 
     async def verify_stored_blob(self, pins: GcPinSet, descriptor: Descriptor) -> None:
