@@ -478,12 +478,22 @@ def test_namespaces(shoald: Daemon) -> None:
     assert run(shoald, "--network", "container:one", "busybox", "hostname") == "first"
     shoald.docker("exec", "one", "touch", "/dev/shm/shared")
     assert run(shoald, "--ipc", "container:one", "busybox", "ls", "/dev/shm") == "shared"
+    shoald.docker("create", "--name", "two", "--ipc", "container:one", "--pid", "container:one", "busybox")
+    owner = "container:" + shoald.call_api("/containers/one/json")["Id"]
+    joined = shoald.call_api("/containers/two/json")["HostConfig"]
+    assert (joined["IpcMode"], joined["PidMode"]) == (owner, owner)
     assert int(run(shoald, "--pid", "host", "busybox", "sh", "-c", "ls -d /proc/[0-9]* | wc -l")) > 5
     host_flags = [word for kind in ("uts", "pid", "ipc", "network", "userns") for word in (f"--{kind}", "host")]
     assert run(shoald, *host_flags, "busybox", "hostname") == platform.node()
     assert shoald.address in run(shoald, "--network", "host", "busybox", "ip", "addr")
     result = shoald.docker_result("run", "--rm", "--ipc", "container:nope", "busybox", "true")
     assert "No such container: nope" in result.stderr
+
+
+def test_exec_variable_without_a_value_is_unset(shoald: Daemon) -> None:
+    shoald.docker("run", "-d", "--name", "one", "-e", "SET_AT_START=1", *SLEEP)
+    lines = shoald.docker("exec", "-e", "SET_AT_START", "-e", "NEVER_SET", "-e", "EMPTY=", "one", "env").splitlines()
+    assert [line for line in lines if line.startswith(("SET_AT_START", "NEVER_SET", "EMPTY"))] == ["EMPTY="]
 
 
 def test_sysctls_init_and_devices(shoald: Daemon) -> None:

@@ -69,7 +69,10 @@ def _check_working_dir(path: str) -> str:
 def _exec_environment(
     container: Container, base_env: Iterable[str], request: ExecRequest, identity: users.ContainerUser | None
 ) -> list[str]:
-    """Return the exec's environment. Unless set explicitly, HOME follows the exec's user and TERM is present only with a terminal."""
+    """Return the exec's environment. Unless set explicitly, HOME follows the exec's user and TERM is present only with a terminal.
+
+    As in Docker, an entry without "=" unsets the variable.
+    """
     explicit = {entry.partition("=")[0] for entry in container.config.env}
     variables = dict(_split_env(base_env))
     if identity is not None and "HOME" not in explicit:
@@ -78,7 +81,14 @@ def _exec_environment(
         variables.pop("TERM", None)
         if request.tty:
             variables["TERM"] = "xterm"
-    variables |= {name: value for name, value in _split_env(request.env) if value or name != "HOME"}
+    for entry in request.env:
+        name, equals, value = entry.partition("=")
+        if name == "HOME" and not value:
+            continue
+        if equals:
+            variables[name] = value
+        else:
+            variables.pop(name, None)
     return [f"{name}={value}" for name, value in variables.items()]
 
 

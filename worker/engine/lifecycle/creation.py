@@ -31,7 +31,7 @@ from worker.engine.spec.mounts import (
     parse_secret_config_mounts,
     without_recursive_read_only,
 )
-from worker.engine.spec.namespaces import check_exposed_ports, joined_container_ref
+from worker.engine.spec.namespaces import check_exposed_ports, pin_namespace_owner
 from worker.engine.spec.networking import canonical_network_name
 from worker.engine.spec.security import choose_selinux_labels
 from worker.engine.spec.validate import complete_container_config, complete_host_config, requested_endpoints
@@ -112,8 +112,11 @@ def _build_record(
     host: HostConfig,
     networking: NetworkingConfig,
 ) -> tuple[ContainerRecord, list[str]]:
-    for ref in filter(None, map(joined_container_ref, (host.pid_mode, host.ipc_mode))):
-        deps.index.get_referenced(ref)
+    host = msgspec.structs.replace(
+        host,
+        pid_mode=pin_namespace_owner(deps.index, host.pid_mode),
+        ipc_mode=pin_namespace_owner(deps.index, host.ipc_mode),
+    )
     check_exposed_ports(requested, host)
     config = merge_image_config(requested, image.config if image else ContainerConfig())
     completed, warnings = complete_host_config(config, host, deps.settings)

@@ -26,6 +26,12 @@ def joined_container_ref(mode: str) -> str:
     return mode.removeprefix(_CONTAINER_MODE_PREFIX) if mode.startswith(_CONTAINER_MODE_PREFIX) else ""
 
 
+def pin_namespace_owner(index: ContainerIndex, mode: str) -> str:
+    """Return the mode with its container's ID in place of a name, as Docker stores it. Raises if that container is missing."""
+    ref = joined_container_ref(mode)
+    return _CONTAINER_MODE_PREFIX + index.get_referenced(ref).id if ref else mode
+
+
 def has_private_cgroupns(host: HostConfig, default: str = "") -> bool:
     """Return whether the container gets its own cgroup namespace. `default` is the daemon's setting.
 
