@@ -7,7 +7,6 @@ from typing import Any
 
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.errors import ComposeError
-from common.compose.keys import require_compose_map
 from common.compose.sharing import list_namespace_owners, list_volume_owners
 from common.text.suggest import did_you_mean
 
@@ -34,9 +33,4 @@ def _with_implied_dependencies(name: str, services: Mapping[str, Entry]) -> Entr
         if owner not in services:
             raise ComposeError(f"{where}.{key}", f"service {owner!r} is not defined{did_you_mean(owner, services)}")
         dependencies.setdefault(owner, {"condition": "service_started"})
-
-    # An update can give the owner other volumes. Namespaces need no such restart, because the node notices their replacement.
-    for owner in volume_owners:
-        declared = require_compose_map(dependencies[owner], f"{where}.depends_on.{owner}")
-        dependencies[owner] = {"condition": "service_started", **declared, "restart": True}
     return {**service, "depends_on": dependencies}

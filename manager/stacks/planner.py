@@ -59,6 +59,7 @@ from manager.stacks.shared_volumes import check_no_second_data_store, foreign_vo
 from manager.stacks.translate import PreparedDeployment
 from manager.stacks.update_warnings import inferred_order_warnings, update_config_warnings
 from manager.stacks.volumes import plan_new_volumes
+from manager.stacks.volumes_from import order_owners_first, with_owner_versions
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.legacy_progress import convert_legacy_stack
 from manager.state.path_files import with_deployed_files
@@ -330,7 +331,8 @@ class _DeployPlanner:
         middlewares, stale_tasks = collect_planned_middlewares(specs.values()), {*self._deployment.stale_tasks}
         recreated = {*self._deployment.recreate}
         named = specs.keys() - {*self._deployment.dependencies}
-        for key, spec in specs.items():
+        for key in order_owners_first(specs):
+            spec = specs[key]
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
             image = self._deployment.images.get(key, PinnedImage())
@@ -360,7 +362,7 @@ class _DeployPlanner:
 
     def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
         spec = with_local_networks(self.planned_view, desired.spec, self._deployment.local_networks)
-        desired = desired._replace(spec=spec)
+        desired = desired._replace(spec=with_owner_versions(self.planned_view, spec))
         plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
         return without_running(self._view, plan, existing) if desired.key in self._skipped else plan
 

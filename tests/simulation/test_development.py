@@ -367,17 +367,24 @@ def test_other_nodes_reject_a_shared_namespace(key: str) -> None:
 @pytest.mark.parametrize("deploy", [{}, {"update_config": {"failure_action": "rollback"}}])
 def test_task_with_volumes_from_is_prepared_after_its_owner_and_follows_its_updates(deploy: dict[str, Any]) -> None:
     laptop = Laptop()
-    web = service(deploy=deploy, volumes_from=["db"], depends_on={"db": {"restart": True}})
+    web = service(deploy=deploy, volumes_from=["db"], depends_on=["db"])
     laptop.rejects = lambda task: laptop.image_of(task) == "missing"
     laptop.up("app", {"db": service("missing"), "web": web})
     assert [task.node_id for task in laptop.tasks(laptop.named("app_web").id)] == [""]
 
     seen: set[str] = set()
     for image, changes in (("first", {}), ("second", {}), ("third", {"command": ["new"]})):
-        laptop.up("app", {"db": service(image), "web": web | changes})
+        laptop.up("app", {"web": web | changes, "db": service(image)})
         (running,) = laptop.running(laptop.named("app_web").id)
         assert running.id not in seen
         seen.add(running.id)
+
+    project = {"web": web | changes, "db": service("fourth")}
+    laptop.up("app", project, only=["db"])
+    assert live_task_ids(laptop)["app_web"] == {running.id}
+    laptop.up("app", project)
+    assert live_task_ids(laptop)["app_web"] != {running.id}
+    assert not laptop.up("app", project).changed
 
     with pytest.raises(DeployRejected, match="volumes_from: service:app_db is not supported"):
         Laptop(dev=False).up("app", {"db": service(), "web": web})
