@@ -1,5 +1,6 @@
 """Defines the images, and reads what their containers see. Data is represented by tokens: files with unique names."""
 
+import os
 import re
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 from tests.comparison.project import CONFIG_PATH, DATA_PATHS, IMAGE_VOLUMES
 from tests.harness.images import archive, busybox_layer, layer
 
+NAMESPACE_KINDS = ("net", "ipc", "pid")
 _REPORT_SCRIPT = f"""#!/bin/sh
 echo "image $(cat /image)"
 echo "environment $VALUE"
@@ -23,6 +25,9 @@ class ContainerView:
     tokens: set[str]  # paths
     root: Path = Path()
     volumes: dict[str, str] = field(default_factory=dict)  # by target; "" for a bind mount
+    has_volumes_from: bool = False
+    networks: set[str] = field(default_factory=set)
+    namespaces: dict[str, str] = field(default_factory=dict)  # their identities, by kind
 
     def describe_source(self, path: str) -> str:
         """Return what is mounted at the path, in terms that are the same on all targets."""
@@ -56,6 +61,9 @@ def read_container(inspected: dict) -> ContainerView:
         image=(root / "image").read_text(),
         root=root,
         volumes={mount["Destination"]: mount.get("Name", "") for mount in inspected["Mounts"]},
+        has_volumes_from=bool(inspected["HostConfig"].get("VolumesFrom")),
+        networks=set(inspected["NetworkSettings"]["Networks"] or ()) - {"ingress"},
+        namespaces={kind: os.readlink(process / "ns" / kind) for kind in NAMESPACE_KINDS},
     )
 
 

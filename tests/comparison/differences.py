@@ -158,6 +158,18 @@ def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:
     return node.docker_now.volume_users[volume].isdisjoint(node.before.services)
 
 
+def namespace_is_rejoined(check: Check, node: NodeHistory) -> bool:
+    """Docker leaves the container in the former namespace, or stopped if that was a PID namespace."""
+    if check.aspect == "state":
+        return check.service in node.now.pid_sharers and (check.docker, check.shoal) == ("stopped", "1 running")
+    return set(check.docker) < set(check.shoal)
+
+
+def network_in_use_is_kept(check: Check, node: NodeHistory) -> bool:
+    """Compose fails too if the other containers run, but only after stopping the selected ones."""
+    return "must be recreated for its new settings" in node.result.output
+
+
 def old_tasks_outlive_failed_pull(check: Check, node: NodeHistory) -> bool:
     """Swarm stops them, and starts the new image once it appears. The node must do that at the service's next deploy."""
     if check.service not in node.now.outdated:
@@ -266,6 +278,20 @@ DIFFERENCES = (
         ("image", "environment", "mount", "visible data"),
         "compose-commands.md",
         "Unchanged; use `shoal up SERVICE`",
+        diverges=True,
+    ),
+    Difference(
+        namespace_is_rejoined,
+        ("state", "net namespace", "ipc namespace", "pid namespace"),
+        "development.md",
+        "restarts whenever that is replaced or restarted",
+        diverges=True,
+    ),
+    Difference(
+        network_in_use_is_kept,
+        ("exit code", "state", "networks", "image", "environment", "mount", "visible data"),
+        "development.md",
+        "unless anything outside the deploy uses it",
         diverges=True,
     ),
     Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),

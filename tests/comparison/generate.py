@@ -31,6 +31,15 @@ EDITS = {
     "drop-file conf/extra": 1,
     "rename-file conf/extra conf/renamed": 1,
 }
+DEVELOPMENT_EDITS = {
+    "share {service} {other_service} network_mode": 14,
+    "share {service} {other_service} ipc": 8,
+    "share {service} {other_service} pid": 8,
+    "share {service} {other_service} volumes_from": 14,
+    "bridge {service}": 6,
+    "internal": 6,
+    "restart {service} unless-stopped": 4,
+}
 DEPLOYS = {
     "up -d": 12,
     "up -d {service}": 3,
@@ -39,6 +48,7 @@ DEPLOYS = {
     "up -d --remove-orphans": 3,
     "up -d --force-recreate": 2,
 }
+DEVELOPMENT_DEPLOYS = {"up -d -V {service}": 3}
 OTHER_COMMANDS = {
     "down": 2,
     "down -v": 4,
@@ -61,16 +71,22 @@ OPTIONS = {"": 20, "--profile debug": 4, f"-f {TEST_FILE}": 2, f"-f compose.yaml
 
 
 class StepGenerator:
-    """Applies the edits to its own projects, so that most steps name something that exists."""
+    """Applies the edits to its own projects, so that most steps name something that exists.
+
+    Even seeds include the steps that only a development node follows.
+    """
 
     def __init__(self, seed: int) -> None:
         self.steps: list[str] = []
         self._random = Random(seed)
+        self._is_for_development = seed % 2 == 0
+        self._edits = EDITS | DEVELOPMENT_EDITS if self._is_for_development else EDITS
+        self._deploys = DEPLOYS | DEVELOPMENT_DEPLOYS if self._is_for_development else DEPLOYS
         self._projects = [Project("", "shop"), Project("", "blog")]
 
     def add_first_deploy(self) -> None:
         self._add_edit({"mount {service} {path} {source}": 1})
-        self._add_edit(EDITS)
+        self._add_edit(DEVELOPMENT_EDITS if self._is_for_development else EDITS)
         self._add_deploy()
 
     def add_round(self) -> None:
@@ -79,9 +95,11 @@ class StepGenerator:
             self._projects.reverse()
             self.add_first_deploy()
 
-        self._add_edit(EDITS)
+        self._add_edit(self._edits)
         if self._happens(0.7):
             self._add_deploy()
+        if self._is_for_development and self._happens(0.2):
+            self.steps.append(self._choose({"halt {service}": 1}))
         while self._happens(0.5):
             self._add_command(OTHER_COMMANDS)
         if self._happens(0.3):
@@ -102,7 +120,7 @@ class StepGenerator:
                 return
 
     def _add_deploy(self) -> None:
-        self._add_command(DEPLOYS)
+        self._add_command(self._deploys)
         if self._happens(0.8):
             self.steps.append("write")
 

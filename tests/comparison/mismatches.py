@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import product
 from pathlib import PurePath
 
-from tests.comparison.containers import ContainerView, parse_report
+from tests.comparison.containers import NAMESPACE_KINDS, ContainerView, parse_report
 from tests.comparison.project import DATA_PATHS
 from tests.comparison.targets import Observation, Result
 
@@ -46,6 +47,16 @@ def compare_observations(docker: Observation, shoal: Observation) -> Iterator[Ch
             yield from _compare_containers(expected, actual, service=service)
             for path in DATA_PATHS:
                 yield Check("mount", expected.describe_source(path), actual.describe_source(path), service)
+            yield Check(
+                "networks", (*docker.describe_networks(expected),), (*shoal.describe_networks(actual),), service
+            )
+
+    running = sorted(docker.running.keys() & shoal.running.keys())
+    for service, kind in product(running, NAMESPACE_KINDS):
+        peers = [
+            tuple(other for other in running if side.shares_namespace(service, other, kind)) for side in (docker, shoal)
+        ]
+        yield Check(f"{kind} namespace", *peers, service)
 
 
 def _compare_containers(docker: ContainerView, shoal: ContainerView, **subject) -> Iterator[Check]:

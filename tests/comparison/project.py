@@ -10,6 +10,7 @@ DATA_PATHS = ("/data", "/state")
 CONFIG_PATH = "/conf"
 ANONYMOUS = "anonymous"
 BIND_SOURCE = "./uploads"
+SHARING_KEYS = ("network_mode", "ipc", "pid", "volumes_from")
 TEST_FILE = "compose.test.yaml"  # works alone, and on top of compose.yaml
 
 
@@ -20,17 +21,30 @@ class Service:
     value: str = "${VALUE:-default}"
     profile: str = ""
     dependency: str = ""
+    shared: str = ""  # the key of SHARING_KEYS that names the dependency, in place of depends_on
+    joins_bridge: bool = False
+    restart: str = "no"
     replicas: int = 1  # only in a stack file
 
     def render(self) -> dict[str, Any]:
-        return {
+        rendered = {
             "image": f"localhost/{self.image}",
             "pull_policy": "never",
             "environment": {"VALUE": self.value},
             "volumes": [_render_mount(source, target) for target, source in sorted(self.mounts.items())],
             "profiles": [self.profile] if self.profile else [],
-            "depends_on": [self.dependency] if self.dependency else [],
+            "restart": self.restart,
+            "ipc": "shareable",
         }
+        if self.joins_bridge and self.shared != "network_mode":
+            rendered["networks"] = ["default", "outside"]
+        if self.shared == "volumes_from":
+            rendered["volumes_from"] = [self.dependency]
+        elif self.shared:
+            rendered[self.shared] = f"service:{self.dependency}"
+        elif self.dependency:
+            rendered["depends_on"] = [self.dependency]
+        return rendered
 
 
 def _render_mount(source: str, target: str) -> str:
@@ -45,13 +59,14 @@ TEST_SERVICES = {"web": Service("plain", {"/state": "scratch"}, value="test")}
 
 
 class Project:
-    """The projects of a sequence have the same `prefix`, and share the volumes `shared` and `external`."""
+    """The projects of a sequence have the same `prefix`, and share the volumes `shared` and `external`, and the network `outside`."""
 
     def __init__(self, prefix: str, name: str) -> None:
         self.name = f"{prefix}-{name}"
         self.services = {"web": Service("plain"), "db": Service("store")}
         self.volumes: set[str] = set()
         self.files = {"conf/base": "0"}
+        self._is_internal = False
         self._prefix = prefix
         self._overrides: dict[str, str] = {}
         self._dropped: dict[str, Service] = {}
@@ -66,6 +81,7 @@ class Project:
             dependency = self.services.get(service.dependency)
             if dependency is None or dependency.profile or dependency.dependency:
                 service.dependency = ""  # keeps the file valid
+                service.shared = ""
             self.volumes.update(filter(_is_named_volume, service.mounts.values()))
 
     def render(self) -> dict[str, str]:
@@ -90,6 +106,10 @@ class Project:
         document = {
             "services": {name: service.render() for name, service in services.items()},
             "volumes": self._render_volumes(volumes),
+            "networks": {
+                "default": {"internal": self._is_internal},
+                "outside": {"name": f"{self._prefix}-outside", "external": True},
+            },
         }
         return json.dumps(document, indent=2)
 
@@ -127,7 +147,20 @@ class Project:
         self._find(name).profile = profile
 
     def edit_depend(self, name: str, dependency: str) -> None:
-        self._find(name).dependency = dependency
+        self.edit_share(name, dependency, "")
+
+    def edit_share(self, name: str, owner: str, key: str) -> None:
+        self._find(name).dependency = owner
+        self._find(name).shared = key
+
+    def edit_bridge(self, name: str) -> None:
+        self._find(name).joins_bridge ^= True
+
+    def edit_internal(self) -> None:
+        self._is_internal ^= True
+
+    def edit_restart(self, name: str, policy: str) -> None:
+        self._find(name).restart = policy
 
     def edit_mount(self, name: str, target: str, source: str) -> None:
         self._find(name).mounts[target] = source

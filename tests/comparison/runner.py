@@ -22,7 +22,14 @@ from worker.agent.volume_removal import RETRY_DELAY
 
 # Nodes delete anonymous volumes after the command has returned. There is no event to wait for if they rightly delete nothing.
 DELETION_WINDOW = 2 * RETRY_DELAY
+DEVELOPMENT_STEPS = ("edit share", "edit bridge", "edit internal", "halt")  # other nodes leave the sequence
+RESTART_WINDOW = 2  # seconds in which a node would replace a stopped container
 SETTLE_TIMEOUT = 5  # seconds for a node to finish in the background, on an idle machine
+ORACLE_FAILURES = {
+    "Docker lost a network": "network [0-9a-f]{64} not found",  # Compose removed that of a stopped container
+    "Docker lost a namespace": "No such container: [0-9a-f]{64}",  # Compose recreated only its owner
+    "Compose left a network half recreated": "is not connected to the network",
+}
 
 
 class BrokenOracleError(Exception):
@@ -54,6 +61,7 @@ class SequenceRunner:
     project_type = Project
 
     def __init__(self, targets: Sequence[Target], counts: Counter[str], log: Callable[[str], None]) -> None:
+        self._all_targets = targets
         self._targets = targets
         self._docker = targets[0]
         self._nodes = {target: NodeHistory(target.name) for target in targets[1:]}
@@ -73,11 +81,14 @@ class SequenceRunner:
 
     def clean_up(self) -> None:
         with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda target: target.clean_up(self._prefix, self._volumes[target]), self._targets))
+            list(pool.map(lambda target: target.clean_up(self._prefix, self._volumes[target]), self._all_targets))
 
     def run_step(self, step: str) -> None:
         self._log(step)
         self._step_number += 1
+        if step.startswith(DEVELOPMENT_STEPS):
+            self._nodes = {target: node for target, node in self._nodes.items() if not node.is_remote}
+            self._targets = [self._docker, *self._nodes]
         for node in self._nodes.values():
             node.begin_step(Command(), Result(), Result())
         self._perform(step)
@@ -96,6 +107,9 @@ class SequenceRunner:
 
     def do_edit(self, name: str, *arguments: str) -> None:
         self._counts[f"step: edit {name}"] += 1
+        if name == "bridge":
+            for target in self._targets:
+                target.ensure_network(f"{self._prefix}-outside")
         project = self._projects[0]
         before = project.render()
         project.edit(name, *arguments)
@@ -111,11 +125,20 @@ class SequenceRunner:
                 (directory / name).parent.mkdir(parents=True, exist_ok=True)
                 (directory / name).write_text(content)
 
+    def do_halt(self, service: str) -> None:
+        """Run `docker stop` on the service's containers."""
+        self._counts["step: halt"] += 1
+        for target in self._targets:
+            target.stop_containers(f"{self._projects[0].name}_{service}")
+        time.sleep(RESTART_WINDOW)
+
     def do_write(self) -> None:
         """Write a new token to each data mount of each service's first container."""
         self._counts["step: write"] += 1
         for service, [container, *_] in self._expected.running.items():
             for path in container.volumes.keys() & DATA_PATHS:
+                if container.has_volumes_from and container.describe_source(path) == "anonymous":
+                    continue  # a token belongs to the service that owns its volume
                 name = f"{service}.{path[1:]}.{self._step_number}"
                 (container.root / path[1:] / name).write_text(name)
                 for node in self._nodes.values():
@@ -126,8 +149,9 @@ class SequenceRunner:
         self._counts[f"step: compose {command.describe_kind()}"] += 1
         with ThreadPoolExecutor() as pool:
             expected, *results = pool.map(partial(self._run_command, arguments), self._targets)
-        if expected.code and re.search("network [0-9a-f]{64} not found", expected.output):
-            raise BrokenOracleError("Docker lost a network")  # Compose removed that of a stopped container
+        for cause, pattern in ORACLE_FAILURES.items():
+            if expected.code and re.search(pattern, expected.output):
+                raise BrokenOracleError(cause)
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
         if "-v" in command.flags:

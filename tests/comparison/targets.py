@@ -38,9 +38,11 @@ class Observation:
     services: set[str] = field(default_factory=set)
     running: dict[str, list[ContainerView]] = field(default_factory=dict)
     stored_tokens: set[str] = field(default_factory=set)
+    internal_networks: set[str] = field(default_factory=set)
     volume_users: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     volume_owners: dict[str, str] = field(default_factory=dict)  # the project that created each; only for Shoal
     dependencies: dict[str, set[str]] = field(default_factory=dict)  # as deployed; only for Shoal
+    pid_sharers: set[str] = field(default_factory=set)  # likewise
 
     # Only for Swarm steps
     images: dict[str, str] = field(default_factory=dict)  # as the specs name them
@@ -52,6 +54,12 @@ class Observation:
 
     def list_roots(self, service: str) -> set[Path]:
         return {container.root for container in self.running.get(service, ())}
+
+    def describe_networks(self, container: ContainerView) -> list[str]:
+        return sorted(f"{name} (internal)" if name in self.internal_networks else name for name in container.networks)
+
+    def shares_namespace(self, service: str, other: str, kind: str) -> bool:
+        return self.running[service][0].namespaces[kind] == self.running[other][0].namespaces[kind]
 
     def describe_state(self, service: str) -> str:
         if service in self.running:
@@ -103,6 +111,15 @@ class Target:
                 outputs = process.communicate()
         return Result(process.returncode, "".join(outputs))
 
+    def ensure_network(self, name: str) -> None:
+        if not self._list("/networks", name):
+            self.engine.call_api("/networks/create", "POST", body={"Name": name})
+
+    def stop_containers(self, service: str) -> None:
+        for container in self._list("/containers/json", service.partition("_")[0]):
+            if _service_name(container) == service:
+                self.engine.docker("stop", container["Id"])
+
     def observe(self, prefix: str) -> Observation | None:
         """Return the current state, or None if a container exited while it was read."""
         observation = self._observe_services(prefix)
@@ -117,6 +134,7 @@ class Target:
                 return None
             observation.running.setdefault(_service_name(container), []).append(view)
 
+        observation.internal_networks = {each["Name"] for each in self._list("/networks", prefix) if each["Internal"]}
         observation.stored_tokens = self._find_stored_tokens(prefix)
         return observation
 
@@ -183,6 +201,8 @@ class ShoalTarget(Target):
             spec = service["Spec"]
             stack = spec["Labels"][STACK_LABEL]
             observation.services.add(spec["Name"])
+            if spec["TaskTemplate"]["ContainerSpec"].get("PidMode"):
+                observation.pid_sharers.add(spec["Name"])
             observation.dependencies[spec["Name"]] = {
                 f"{stack}_{each['Service']}" for each in spec.get("DependsOn") or ()
             }
