@@ -20,7 +20,7 @@ def read_birth_time(path: Path) -> int | None:
     status = os.stat(path)
     if sys.platform == "win32":
         return int(getattr(status, "st_birthtime_ns", status.st_ctime_ns))
-    if hasattr(status, "st_birthtime"):
+    if sys.platform == "darwin":
         return int(status.st_birthtime * 1e9)
 
     statx = getattr(ctypes.CDLL(None), "statx", None)
