@@ -6,13 +6,15 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 import pytest
+from aiohttp import web
 from msgspec.structs import replace
 
-from common.errors import Forbidden, NotFound, Unavailable
+from common.errors import Forbidden, NoSpace, NotFound, Unavailable
 from common.protocol.wire import Assignments, ServiceCredentials
 from common.settings import DaemonSettings
 from common.text.image_reference import parse_reference
-from tests.harness.images import layer
+from tests.harness.image_store import load
+from tests.harness.images import archive, layer
 from tests.harness.peer_cluster import PeerCluster, PeerNode
 from tests.harness.registry import OCI, FakeRegistry
 from tests.harness.tasks import task
@@ -24,9 +26,11 @@ from worker.images.distribution.confined import confine_registry_requests
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials, encode_auth_header
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.distribution.platforms import host_platform
-from worker.images.p2p import locator
+from worker.images.layout import ImageStorageLayout
+from worker.images.p2p import locator, partial_blob
 
 SETTINGS = DaemonSettings(insecure_registries=["127.0.0.0/8"])
+BASE_LAYER = layer({"file": b"data"})
 
 
 class Site:
@@ -41,7 +45,7 @@ class Site:
 
         registry.token = "token"
         architecture = host_platform().architecture
-        entry = registry.image("child", [layer({"file": b"data"})], architecture=architecture, Volumes={"/data": {}})
+        entry = registry.image("child", [BASE_LAYER], architecture=architecture, Volumes={"/data": {}})
         entry["platform"] = {"os": "linux", "architecture": architecture}
         self.digest = registry.manifest("1", f"{OCI}index.v1+json", {"manifests": [entry]})["digest"]
         self.tag = f"{registry.host}/app:1"
@@ -65,6 +69,18 @@ class Site:
         reporter = AcceptedImageReporter(store, client, self)
         reporter.set_desired(assignments, confirmed=True)
         await reporter.report_pending()
+
+    async def load_base_layer(self, node: int) -> None:
+        """Give the node the image's layer in a blob that the registry's manifest does not name."""
+        store = self.nodes[node].store
+        await load(store, archive([BASE_LAYER], ["base:1"]))
+        assert self.registry.layers("child")[0] not in store.components.blobs
+
+    async def restart_store(self, node: int) -> None:
+        self.nodes[node].sharing.provenance._downloads.clear()
+        components = self.nodes[node].store.components
+        components.catalog.load_records()
+        await components.garbage.clean_up_on_start()
 
     async def report_blobs(self) -> None:
         """Send each node's inventory without the usual delay."""
@@ -275,3 +291,92 @@ async def test_image_of_an_earlier_release_starts_confined_tasks_during_an_outag
 
     site.registry.outage_status = 503
     await site.start_task(1, site.pinned, confined=True)
+
+
+@pytest.mark.parametrize("first_confined", [False, True])
+@pytest.mark.parametrize("confined", [False, True])
+async def test_node_that_reused_a_layer_serves_the_image_during_an_outage(
+    site: Site, first_confined: bool, confined: bool
+) -> None:
+    for node in (0, 1):
+        await site.load_base_layer(node)
+    await site.start_task(0, site.pinned, confined=first_confined)
+    assert count_downloads(site.registry) == 4
+    await site.restart_store(0)
+    await site.report_blobs()
+
+    site.registry.outage_status = 503
+    for node in (1, 2):
+        await site.start_task(node, site.pinned, confined=confined)
+    with pytest.raises(NotFound, match="503"):
+        await site.start_task(0, f"{site.registry.host}/other@{site.digest}", "other", confined=confined)
+    assert not any(map(site.nodes[0].store.components.blobs.is_public, site.registry.blobs))
+
+
+async def test_blob_of_a_reused_layer_is_counted_and_freed_with_the_image(site: Site) -> None:
+    store = site.nodes[0].store
+    (digest,) = site.registry.layers("child")
+    await site.load_base_layer(0)
+    before = store.views.disk_usage()
+
+    await site.start_task(0, site.tag)
+    size = len(site.registry.blobs[digest]) + len(site.registry.manifests["child"][1])
+    for field in ("TotalSize", "Reclaimable"):
+        assert store.views.disk_usage()[field] == before[field] + size
+
+    assert (await store.removal.remove(site.tag)).space == size
+    assert digest not in store.components.blobs
+
+
+async def test_plain_pull_does_not_download_a_reused_layer(site: Site) -> None:
+    await site.load_base_layer(0)
+    await site.clients[0].pull_quietly(parse_reference(site.tag), site.credentials)
+    assert not site.registry.get_requests(site.registry.layers("child")[0])
+
+
+@pytest.mark.parametrize("failure", ["503", "timeout", "corrupt", "little space", "full disk"])
+async def test_task_starts_without_the_blob_of_a_reused_layer(
+    site: Site, failure: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (digest,) = site.registry.layers("child")
+    blob = site.registry.blobs[digest]
+    write_at = partial_blob._write_at
+
+    def fill_disk(file: int, data: bytes, offset: int) -> None:
+        write_at(file, data, offset)
+        if data == blob:
+            raise NoSpace("the disk is full")
+
+    await site.load_base_layer(0)
+    await site.clients[0].list_volumes(parse_reference(site.tag), site.credentials)  # stores all but the layer
+    if failure == "503":
+        site.registry.faults.append(lambda request, data: web.Response(status=503))
+    elif failure == "timeout":
+        monkeypatch.setattr(origin, "OUTAGE_TIMEOUT", 0.05)
+        site.records["web", site.pinned] = site.digest
+        site.registry.hangs = True
+    elif failure == "corrupt":
+        site.registry.blobs[digest] = bytes(len(blob))
+    elif failure == "little space":
+        monkeypatch.setattr(ImageStorageLayout, "free_bytes", lambda layout: len(blob) + 1)
+    else:
+        monkeypatch.setattr(partial_blob, "_write_at", fill_disk)
+
+    await site.start_task(0, site.pinned)
+    components = site.nodes[0].store.components
+    assert digest not in components.blobs
+    assert not components.layout.partial_blob_path(digest).exists()
+
+
+async def test_reused_layer_grants_nothing_that_its_registry_only_names(site: Site) -> None:
+    await site.start_task(0, site.pinned)
+    await site.report_blobs()
+    (digest,) = site.registry.layers("child")
+    other = FakeRegistry()
+    imitate_image(site.registry, other, "layer")
+    await site.load_base_layer(1)
+    async with other.serve():
+        await site.start_task(1, f"{other.host}/app:1", "other")
+
+    assert digest not in site.nodes[1].store.components.blobs
+    assert not site.nodes[1].sharing.provenance.has_blob(f"{other.host}/app", digest)

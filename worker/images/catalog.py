@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import datetime
 
@@ -38,6 +38,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/moved_tags.py).
     `authorized_stacks` have proved their access to a private image (worker/agent/image_access.py).
     `pulled_tags` were last pointed at the image by a pull, rather than by a build, a load or a user. Some may have moved on since.
+    `source_blobs` are kept for other nodes, by repository: its manifest and layer blobs, if `manifest` lists another compression.
     """
 
     id: str
@@ -49,6 +50,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     collection: ImageCollectionState | None = None
     authorized_stacks: tuple[str, ...] = ()
     pulled_tags: tuple[str, ...] = ()
+    source_blobs: dict[str, tuple[str, ...]] = {}
 
 
 class StoredImage:
@@ -63,6 +65,10 @@ class StoredImage:
     @property
     def id(self) -> str:
         return self.record.id
+
+    @property
+    def source_blobs(self) -> set[str]:
+        return {digest for digests in self.record.source_blobs.values() for digest in digests}
 
 
 class ImageCatalog:
@@ -150,6 +156,16 @@ class ImageCatalog:
         if stored is not None and stack not in stored.record.authorized_stacks:
             stacks = (*stored.record.authorized_stacks, stack)
             stored.record = msgspec.structs.replace(stored.record, authorized_stacks=stacks)
+            with suppress(NoSpace):
+                self._write_record(stored.record)
+
+    def add_source_blobs(self, image: str, repository: str, digests: Iterable[str]) -> None:
+        """Keep a repository's blobs for as long as the image exists. On a full disk, this is recorded in memory only."""
+        stored = self._images[image]
+        known = stored.record.source_blobs.get(repository, ())
+        if added := sorted(set(digests).difference(known)):
+            source_blobs = {**stored.record.source_blobs, repository: (*known, *added)}
+            stored.record = msgspec.structs.replace(stored.record, source_blobs=source_blobs)
             with suppress(NoSpace):
                 self._write_record(stored.record)
 

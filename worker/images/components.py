@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
@@ -60,6 +61,14 @@ class ImageStoreComponents:
                 self.catalog.add(StoredImage(record, parse_image_config(config), parse_manifest(manifest)))
         self.catalog.record_use(image, collectible=collectible)
         return self.catalog[image]
+
+    def source_blob_bytes(self, images: Iterable[StoredImage]) -> int:
+        """Return the total size of the blobs that these images keep only for other nodes."""
+        total = 0
+        for digest in {digest for stored in images for digest in stored.source_blobs}:
+            with suppress(FileNotFoundError):  # an earlier release has collected it
+                total += self.blobs.path(digest).stat().st_size
+        return total
 
 
 def _manifest_matches_layers(manifest: bytes, layers: Sequence[Layer]) -> bool:

@@ -142,6 +142,7 @@ class ImageGarbageCollector:
             yield stored.id
             yield stored.record.manifest
             yield from (layer.digest for layer in stored.manifest.layers)
+            yield from stored.source_blobs
         for layer in self.layers.all():
             yield layer.digest
         yield from self.catalog.referenced_digests()

@@ -178,7 +178,8 @@ class ImageRemover:
         return len({name.name for name in names}) <= 1 and sum(bool(name.tag) for name in names) <= 1
 
     def _used_bytes(self) -> int:
-        return sum(layer.size for layer in self._components.layers.all()) + self._components.garbage.cached_bytes()
+        unpacked = sum(layer.size for layer in self._components.layers.all())
+        return unpacked + self._components.source_blob_bytes(self._catalog) + self._components.garbage.cached_bytes()
 
 
 def _short_id(image: str) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from fnmatch import fnmatchcase
 from typing import Any
@@ -153,13 +153,10 @@ class ImageApiViews:
         return [{**row, **({"Id": stored.id, "Tags": tags} if not i else {})} for i, row in enumerate(reversed(rows))]
 
     def disk_usage(self) -> dict[str, Any]:
-        """Return the images section of GET /system/df. Sizes are bytes of unpacked layers plus cached blobs."""
+        """Return the images section of GET /system/df. Sizes are bytes of unpacked layers plus source and cached blobs."""
         users = {record.image for record in self._components.roots.records()}
-        used = {chain for stored in self._catalog if stored.id in users for chain in stored.chains}
-        total = (
-            self._total_size({chain for stored in self._catalog for chain in stored.chains})
-            + self._components.garbage.cached_bytes()
-        )
+        used = [stored for stored in self._catalog if stored.id in users]
+        total = self._total_size(list(self._catalog)) + self._components.garbage.cached_bytes()
         return {
             "ActiveCount": sum(stored.id in users for stored in self._catalog),
             "TotalCount": sum(1 for _ in self._catalog),
@@ -168,8 +165,10 @@ class ImageApiViews:
             "Items": self.list_images(QueryFilters(), include_intermediate=True, shared_size=True),
         }
 
-    def _total_size(self, chains: Iterable[str]) -> int:
-        return sum(self._components.layers.get(chain).size for chain in chains)
+    def _total_size(self, images: list[StoredImage]) -> int:
+        chains = {chain for stored in images for chain in stored.chains}
+        unpacked = sum(self._components.layers.get(chain).size for chain in chains)
+        return unpacked + self._components.source_blob_bytes(images)
 
 
 def _optional_fields(stored: StoredImage) -> dict[str, str]:

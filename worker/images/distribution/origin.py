@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
 import aiohttp
 
-from common.errors import InvalidArgument, NotFound, Unavailable
+from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable
 from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError
 from worker.images.components import ImageStoreComponents
@@ -126,6 +127,10 @@ class ImagePullSource:
         """Return whether the content needs no credentials. Until the registry is contacted, peers supply only public content."""
         return not self._private and (self._repository is None or self._repository.is_anonymous)
 
+    @property
+    def is_cluster_registry(self) -> bool:
+        return self._serving_registry is not None
+
     def blob_source(self, digest: str) -> ClusterBlobSource:
         return self._sharing.blob_source(self.blob_request(digest), self._upstream())
 
@@ -155,6 +160,18 @@ class ImagePullSource:
     async def fetch_blob(self, pins: GcPinSet, descriptor: Descriptor) -> bytes:
         """Fetch a small blob into the store and return its content."""
         return await self._read_blob(pins, descriptor.digest, descriptor.size, self._upstream())
+
+    async def fetch_source_blob(self, pins: GcPinSet, descriptor: Descriptor) -> None:
+        """Fetch a layer's blob that only other nodes need. A failure leaves no data behind.
+
+        No extraction checks it against the image's config, so it must come from this repository, even for an admin.
+        """
+        request = replace(self.blob_request(descriptor.digest), confined=True)
+        try:
+            await self._sharing.ensure_blob(pins, request, descriptor.size, _OptionalUpstream(self))
+        except (RegistryError, ShoalError, OSError):
+            await self._sharing.discard_partial_download(descriptor.digest)
+            raise
 
     async def _read_blob(self, pins: GcPinSet, digest: str, size: int | None, upstream: BlobUpstream | None) -> bytes:
         request = self.blob_request(digest, seed=upstream is not None)
@@ -286,6 +303,22 @@ class _RegistryUpstream:
         if progressed:
             self._attempts.record_progress()
         await self._attempts.wait_or_raise(error)
+
+
+class _OptionalUpstream(_RegistryUpstream):
+    """Gives up early on a blob that the pull can do without, so that an outage does not delay the task for long."""
+
+    @asynccontextmanager
+    async def open(self, digest: str, offset: int) -> AsyncIterator[BlobStream]:
+        async with AsyncExitStack() as stack:
+            async with asyncio.timeout(OUTAGE_TIMEOUT):
+                stream = await stack.enter_async_context(super().open(digest, offset))
+            yield stream
+
+    async def handle_failure(self, error: Exception, *, progressed: bool) -> None:
+        if not progressed:
+            raise Unavailable(str(error) or "the registry did not respond")
+        await super().handle_failure(error, progressed=progressed)
 
 
 def _response_offset(response: aiohttp.ClientResponse, offset: int) -> int:

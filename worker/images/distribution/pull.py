@@ -8,8 +8,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 import msgspec
+import structlog
 
-from common.errors import InvalidArgument, ShoalError, Unavailable, Unsupported
+from common.errors import InvalidArgument, NoSpace, ShoalError, Unavailable, Unsupported
 from common.text.image_reference import ImageReference
 from worker.host.registry_errors import RegistryError, pull_error
 from worker.images.catalog import StoredImage
@@ -22,12 +23,14 @@ from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import TransferProgressReporter
 from worker.images.distribution.repository import FetchedManifest, ManifestHead, is_sha256_digest
-from worker.images.distribution.space_limit import check_pull_space
+from worker.images.distribution.space_limit import DISK_USAGE_FACTOR, check_pull_space
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.layers import Layer, chain_ids
 from worker.images.p2p.sharing import PeerBlobSharing
 from worker.images.pins import GcPinSet
 from worker.images.store import LocalImageStore
+
+log = structlog.get_logger()
 
 
 class ImageIndexEntry(Descriptor, frozen=True, kw_only=True):
@@ -187,15 +190,57 @@ class _ImagePull:
             blobs = [layer.digest for layer in manifest.layers]
             self._components.garbage.leases.acquire(image, [*chains, *blobs])
         layers = await self._pull_layers(pins, manifest, diff_ids, chains, image)
-        stored = await self._components.add_image(
-            pins, config, layers, manifest=fetched.data, collectible=self._collectible
-        )
+        if self._collectible and not self._origin.is_cluster_registry:
+            stored = await self._add_image_with_source_blobs(pins, config, layers, fetched)
+        else:
+            stored = await self._components.add_image(
+                pins, config, layers, manifest=fetched.data, collectible=self._collectible
+            )
         self._components.garbage.leases.release(image)
         if platform and not matches_platform(stored, platform):
             self._progress.report_status(
                 f"image platform ({platforms.platform_of(stored.config)}) does not match the requested platform ({platform})"
             )
         return stored
+
+    async def _add_image_with_source_blobs(
+        self, pins: GcPinSet, config: bytes, layers: list[Layer], fetched: FetchedManifest
+    ) -> StoredImage:
+        """Add a service's image, and keep what other nodes need to pull it during a registry outage.
+
+        A reused layer may have another compression, in which case the image refers to neither the registry's blob nor its manifest.
+        The downloads come first, because an interrupted pull is repeated only while the image is missing.
+        """
+        pairs = zip(parse_manifest(fetched.data).layers, layers, strict=True)
+        replaced = [descriptor for descriptor, layer in pairs if descriptor.digest != layer.digest]
+        digests = await self._fetch_source_blobs(pins, replaced)
+
+        stored = await self._components.add_image(pins, config, layers, manifest=fetched.data, collectible=True)
+        if stored.record.manifest != fetched.digest:
+            digests.append(fetched.digest)
+        self._components.catalog.add_source_blobs(stored.id, self._reference.name, digests)
+        return stored
+
+    async def _fetch_source_blobs(self, pins: GcPinSet, descriptors: list[Descriptor]) -> list[str]:
+        """Fetch blobs until one fails, and return the digests of those that were fetched."""
+        digests = []
+        try:
+            self._check_source_blob_space(descriptors)
+            for descriptor in descriptors:
+                await self._origin.fetch_source_blob(pins, descriptor)
+                digests.append(descriptor.digest)
+        except (RegistryError, ShoalError, OSError) as error:
+            log.warning("failed to fetch a reused layer for other nodes", image=str(self._reference), error=str(error))
+        return digests
+
+    def _check_source_blob_space(self, descriptors: list[Descriptor]) -> None:
+        """Raise NoSpace unless the disk would also have had space to pull these layers."""
+        size = sum(blob.size for blob in descriptors if blob.digest not in self._components.blobs)
+        if not size:
+            return
+        check_pull_space(size)
+        if size * DISK_USAGE_FACTOR > self._components.layout.free_bytes():
+            raise NoSpace("the disk is almost full: free some space")
 
     async def _pull_layers(
         self, pins: GcPinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from common.text.image_reference import ImageReference
 from worker.images.catalog import ImageCatalog, StoredImage
 from worker.images.config import digest_of
 
@@ -42,7 +43,7 @@ class BlobProvenance:
         if (repository, digest) in self._downloads:
             return True
         return any(
-            reference.name == repository and digest in _list_image_blobs(reference.digest, image)
+            reference.name == repository and digest in _list_image_blobs(reference, image)
             for reference, image in self._catalog.digest_references()
         )
 
@@ -50,12 +51,13 @@ class BlobProvenance:
         """Return each repository and digest. Some of these blobs may have been deleted."""
         blobs = set(self._downloads)
         for reference, image in self._catalog.digest_references():
-            blobs.update((reference.name, digest) for digest in _list_image_blobs(reference.digest, image))
+            blobs.update((reference.name, digest) for digest in _list_image_blobs(reference, image))
         return blobs
 
 
-def _list_image_blobs(root_digest: str, image: StoredImage) -> Iterator[str]:
-    yield root_digest
+def _list_image_blobs(reference: ImageReference, image: StoredImage) -> Iterator[str]:
+    yield reference.digest
     yield image.record.manifest
     yield image.id
     yield from (layer.digest for layer in image.manifest.layers)
+    yield from image.record.source_blobs.get(reference.name, ())

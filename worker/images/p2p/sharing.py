@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 
+from common.aio.shielded_thread import run_in_thread_shielded
 from common.errors import NotFound, ShoalError, Unavailable
 from common.protocol.wire import BlobSourceReply
 from worker.images.components import ImageStoreComponents
@@ -116,6 +118,11 @@ class PeerBlobSharing:
     async def wait_for_download(self, digest: str) -> None:
         async with self.downloads.locks[digest]:
             return
+
+    async def discard_partial_download(self, digest: str) -> None:
+        async with self.downloads.locks[digest]:
+            path = self._components.layout.partial_blob_path(digest)
+            await run_in_thread_shielded(partial(path.unlink, missing_ok=True))
 
     def announce_blobs(self) -> None:
         """Report new blobs to the managers without waiting for the next interval."""
