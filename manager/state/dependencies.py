@@ -16,7 +16,7 @@ from common.model.service import Dependency
 from common.reasons import UNHEALTHY_REASONS
 from common.specs.graph import shortest_path
 from manager.state.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
-from manager.state.policy import service_policy
+from manager.state.policy import replaces_despite_failure, service_policy
 from manager.state.progress_lookup import (
     find_service_stack,
     is_marked_stable,
@@ -198,8 +198,17 @@ def has_service_started(view: StoreView, service: Service) -> bool:
 
     A migration that a running service requires must complete instead, because no new task of that service waits for it.
     """
+    if _awaits_updater(view, service):
+        return False
     condition = "completed" if _is_required_by_running_service(view, service) else "started"
     return is_canary_awaiting_promotion(service) or _is_condition_met(view, service, condition)
+
+
+def _awaits_updater(view: StoreView, service: Service) -> bool:
+    """Return whether an update has no status yet. Admission sets one only if there is a version to fall back to."""
+    if service.update_status is not None or not replaces_despite_failure(service.spec):
+        return False
+    return count_service_tasks(view, service).outdated > 0
 
 
 def _is_required_by_running_service(view: StoreView, migration: Service) -> bool:

@@ -14,6 +14,7 @@ from common.model.task import ContainerStatus
 from common.reasons import Reason
 from common.volume_inheritance import renewed_version
 from manager.stacks.orphans import keep_orphaned_services
+from manager.stacks.overlay_view import view_after_changes
 from manager.stacks.plan import DeployPlan, DeployRejected
 from manager.stacks.planner import plan_deploy
 from manager.stacks.rerun import start_service
@@ -418,3 +419,12 @@ def test_network_with_new_settings_is_recreated_with_its_services(ipam: dict[str
     laptop.set_dev(False)
     with pytest.raises(DeployRejected, match="cannot be changed in place"):
         laptop.deploy("app", {"services": services, "networks": {"default": ipam, "other": {}}})
+
+
+def test_update_has_not_started_before_the_updater_has_seen_it() -> None:
+    laptop = Laptop()
+    laptop.up("app", {"web": service()})
+    prepared = prepare_deployment("app", Deployment(project={"services": {"web": service("newer")}}))
+    committed = view_after_changes(laptop.view, plan_deploy(laptop.view, prepared, VAULT).changes)
+    (updated,) = committed.find(Service, "name", "app_web")
+    assert not assess_health(committed, updated).started
