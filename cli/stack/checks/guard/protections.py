@@ -37,7 +37,8 @@ def _with_path_volumes(compose: MergedComposeFiles, deployed: Sections) -> Secti
     for name, mount in service_mounts(deployed):
         if PATH_KEY in mount and name in services:
             services[name] = {**services[name], "volumes": [*(services[name].get("volumes") or ()), mount]}
-            volumes[mount["source"]] = {EXTENSION_KEY: settings.get(mount.get(MOVED_TO_KEY, mount[PATH_KEY]))}
+            path = mount.get(MOVED_TO_KEY) or mount[PATH_KEY]
+            volumes[mount["source"]] = {EXTENSION_KEY: settings.get(path)}
     return {"services": services, "volumes": volumes}
 
 
