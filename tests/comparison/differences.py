@@ -48,7 +48,7 @@ def dependent_is_removed(check: Check, node: NodeHistory) -> bool:
 
 def dependency_is_not_started(check: Check, node: NodeHistory) -> bool:
     command = node.command
-    if command.verb not in ("start", "restart") or not command.named:
+    if command.verb != "restart" or not command.named:
         return False
     dependencies = command.dependencies.union(*(node.before.dependencies.get(name, ()) for name in command.named))
     stopped = dependencies - node.before.running.keys()
@@ -264,7 +264,7 @@ DIFFERENCES = (
         dependency_is_not_started,
         ("exit code", "state"),
         "compose-commands.md",
-        "They do not start dependencies",
+        "`restart` fails if a dependency is stopped.",
         diverges=True,
     ),
     Difference(
