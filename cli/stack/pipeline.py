@@ -137,7 +137,8 @@ class Deploy:
 
     def _commit(self, images: ProjectImages, fields: Mapping[str, Any]) -> Plan:
         self._record_directory()
-        body = {**self._sender.encode(images.built), "BuildInputs": images.build_inputs, **fields}
+        records = {"BuildInputs": images.build_inputs, "BuildFiles": images.build_files}
+        body = {**self._sender.encode(images.built), **records, **fields}
         if self._asks_about_tags:
             body = with_tag_choice(body, self.confirmation.follows_moved_tags)
         return with_notes(self._sender.commit(body), list_notes(self._findings))

@@ -33,9 +33,9 @@ class RegistryTag(Object, frozen=True, kw_only=True):
 
 
 class ImageBuild(Spec, frozen=True, kw_only=True):
-    """Records that a client built an image under `tag`. Only clients interpret `checkout`, `inputs` and `commit`.
+    """Records that a client built an image under `tag`. Only clients interpret `checkout`, `inputs`, `files` and `commit`.
 
-    Versions before 0.6.0 record no `commit` and `stack`.
+    Versions before 0.6.0 record no `files`, `commit` and `stack`.
     """
 
     checkout: str = ""
@@ -44,6 +44,7 @@ class ImageBuild(Spec, frozen=True, kw_only=True):
     at: datetime = EPOCH
     commit: str = ""
     stack: str = ""
+    files: str = ""
 
 
 class RegistryManifest(Object, frozen=True, kw_only=True):

@@ -143,6 +143,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `other_projects`: the services of Docker's projects by name, if none has the stack's name.
     - `accepted_differences`: the texts of the ImportDifferences that the user has accepted.
     - `checked_revisions`: the revision IDs in the responses that the client has checked, or "" for no stack. Each must be current.
+    - `build_files`: the `files` of the ImageBuild, for each service that this deploy has built.
     """
 
     project: Project = {}
@@ -180,6 +181,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     accepted_differences: list[str] = []
     image_volumes: dict[str, list[str]] = {}
     checked_revisions: list[str] = []
+    build_files: dict[str, str] = {}
     local_networks: list[str] | None = None
 
 

@@ -49,6 +49,7 @@ class ImageBuildJson(TypedDict):
     Inputs: str
     At: Timestamp
     Commit: NotRequired[str]
+    Files: NotRequired[str]
     IsOfOtherStack: NotRequired[bool]
 
 

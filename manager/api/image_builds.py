@@ -61,8 +61,10 @@ class ImageBuildsApi(Endpoints):
         check_stack_access(stack, caller.current_caller())
         image = parse_reference(request.query.get("image", ""))
         body = await http.read_json(request, ImageBuild)
-        if max(len(body.checkout), len(body.inputs), len(body.commit)) > MAX_BUILD_FIELD_LENGTH:
-            raise InvalidArgument(f"Checkout, Inputs and Commit must not exceed {MAX_BUILD_FIELD_LENGTH} characters")
+        if max(len(body.checkout), len(body.inputs), len(body.files), len(body.commit)) > MAX_BUILD_FIELD_LENGTH:
+            raise InvalidArgument(
+                f"Checkout, Inputs, Files and Commit must not exceed {MAX_BUILD_FIELD_LENGTH} characters"
+            )
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, BUILD_RECORDS, "build records")
@@ -87,5 +89,6 @@ def _build_json(build: ImageBuild, digest: str, stack: str) -> ImageBuildJson:
         "Inputs": build.inputs,
         "At": timestamp_json(build.at),
         "Commit": build.commit,
+        "Files": build.files,
         "IsOfOtherStack": build.stack not in ("", stack),
     }

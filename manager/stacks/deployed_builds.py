@@ -22,18 +22,24 @@ def record_deployed_builds(view: StoreView, stack: str, deployment: Deployment) 
     updated: dict[str, RegistryManifest] = {}
     for id, build in _list_builds(stack, deployment):
         manifest = updated.get(id) or view.get(RegistryManifest, id)
-        if manifest and manifest.collection and build not in manifest.deployed_builds:
+        if manifest and manifest.collection and not _is_recorded(manifest, build):
             builds = [*manifest.deployed_builds, build]
             updated[id] = replace(manifest, deployed_builds=builds[-MAX_BUILDS_PER_IMAGE:])
     return [*map(PutObject, updated.values())]
+
+
+def _is_recorded(manifest: RegistryManifest, build: ImageBuild) -> bool:
+    """A deploy that keeps an image sends no `files`."""
+    return any(build in (each, replace(each, files="")) for each in manifest.deployed_builds)
 
 
 def _list_builds(stack: str, deployment: Deployment) -> Iterator[tuple[str, ImageBuild]]:
     """Yield the manifest's ID and the record for each service that has build inputs."""
     for key, service in deployment.project.get("services", {}).items():
         inputs = deployment.build_inputs.get(key, "")
-        if key in deployment.images and 0 < len(inputs) <= MAX_BUILD_FIELD_LENGTH:
+        files = deployment.build_files.get(key, "")
+        if key in deployment.images and inputs and max(len(inputs), len(files)) <= MAX_BUILD_FIELD_LENGTH:
             with suppress(InvalidArgument):  # the planner reports an invalid name
                 image = parse_reference(str(service.get("image")))
                 id = repository_object_id(image.path, deployment.images[key].digest)
-                yield id, ImageBuild(inputs=inputs, tag=image.tag, stack=stack)
+                yield id, ImageBuild(inputs=inputs, files=files, tag=image.tag, stack=stack)

@@ -131,7 +131,8 @@ class ChangedImagePlan(ImagePlan):
         inputs = {name: selection.record_inputs(name) for name in selection.builds}
         for name in selection.published:
             inputs[code_input_key(name)] = record_code(self._project, selection.builds, name)
-        return ProjectImages(built, inputs)
+        files = {name: selection.inputs.create_files_record(name) for name in selection.states if name not in unchanged}
+        return ProjectImages(built, inputs, files)
 
 
 def without_published_builds(

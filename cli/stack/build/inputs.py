@@ -2,6 +2,8 @@
 
 A record is "SCOPE:DIGEST". It digests the same scan that the build uploaded, so an edit during a deploy counts as a change. An image
 that was not built from such a scan has a checkout digest instead (checkout_digest.py), which never justifies skipping a build.
+
+A files record has the same form, but omits what a commit of the same files changes: Git's metadata, and the commit's ID in a setting.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from cli.compose.find import ComposeProject
 from cli.stack.build.checkout_digest import digest_build_inputs
 from cli.stack.build.config import ServiceImageBuild
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
+from common.compose.variables import COMMIT_VARIABLE
 from common.fs.file_tree import TreeEntry
 
 _IMAGE_SETTINGS = ("target", "labels", "buildargs", "platform", "networkmode", "extrahosts", "t")
@@ -44,7 +47,8 @@ class BuildInputs:
         self._services = project.compose["services"]
         self._builds = builds
         self._trees: dict[tuple[object, ...], ContextTree] = {}
-        self._digests: dict[tuple[str, ContextScope], str] = {}
+        self._digests: dict[tuple[str, ContextScope, bool], str] = {}
+        self.commit = project.compose.variables.layers.git.get(COMMIT_VARIABLE, "")
         self.uploaded_scopes: dict[str, ContextScope | None] = {}  # by service; None for an archive
 
     def with_builds(self, builds: Mapping[str, ServiceImageBuild]) -> BuildInputs:
@@ -86,6 +90,12 @@ class BuildInputs:
     def matches(self, name: str, record: str) -> bool:
         return record == self._compute_record(name, _parse_scope(record))
 
+    def create_files_record(self, name: str) -> str:
+        return self._compute_record(name, self.uploaded_scopes.get(name) or ContextScope.USED, omits_git=True)
+
+    def matches_files(self, name: str, record: str) -> bool:
+        return record == self._compute_record(name, _parse_scope(record), omits_git=True)
+
     def determines_image(self, name: str, record: str) -> bool:
         """Return whether the record covers everything that the build would check for changes, apart from base images."""
         build = self._builds[name]
@@ -102,29 +112,34 @@ class BuildInputs:
     def _checkout_digests(self) -> dict[str, str]:
         return digest_build_inputs(self._builds)
 
-    def _compute_record(self, name: str, scope: ContextScope | None) -> str:
+    def _compute_record(self, name: str, scope: ContextScope | None, *, omits_git: bool = False) -> str:
         if scope is None:
             return self._checkout_digests[name]
+        key = (name, scope, omits_git)
         try:
-            if (name, scope) not in self._digests:
-                self._digests[name, scope] = self._digest_build(name, scope)
+            if key not in self._digests:
+                self._digests[key] = self._digest_build(name, scope, omits_git=omits_git)
         except CliError:
             return ""  # the build reports the unreadable file
-        return f"{scope}:{self._digests[name, scope]}"
+        return f"{scope}:{self._digests[key]}"
 
-    def _digest_build(self, name: str, scope: ContextScope) -> str:
+    def _digest_build(self, name: str, scope: ContextScope, *, omits_git: bool) -> str:
         build = self._builds[name]
         parts: list[object] = [build.query.get(key) for key in _IMAGE_SETTINGS]
+        if omits_git:
+            parts = [ascii(parts).replace(self.commit, "")]
+
         locations = dict(build.sources.contexts)
         if tree := self.scan(name, scope):
-            parts += [tree.dockerfile, *map(_describe_entry, tree.files.entries)]
+            entries = (entry for entry in tree.files.entries if not (omits_git and _is_git_metadata(entry)))
+            parts += [tree.dockerfile, *map(_describe_entry, entries)]
             locations |= tree.locations
         else:
             parts += [build.sources.location, build.sources.dockerfile, build.sources.inline_dockerfile]
 
         for context, service in build.services_used_as_contexts.items():
             if service in self._builds:
-                locations[context] = self._digest_build(service, ContextScope.USED)
+                locations[context] = self._digest_build(service, ContextScope.USED, omits_git=omits_git)
             else:
                 locations[context] = str(self._services[service]["image"])
         parts += sorted(locations.items())
@@ -133,6 +148,10 @@ class BuildInputs:
 
 def _parse_scope(record: str) -> ContextScope | None:
     return next((scope for scope in ContextScope if record.startswith(f"{scope}:")), None)
+
+
+def _is_git_metadata(entry: TreeEntry) -> bool:
+    return ".git" in entry.name.split("/")
 
 
 def _describe_entry(entry: TreeEntry) -> tuple[object, ...]:

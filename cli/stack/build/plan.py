@@ -12,10 +12,11 @@ if TYPE_CHECKING:
 
 
 class ProjectImages(NamedTuple):
-    """Holds the images of the services that run a built one, and the `BuildInputs` of the deployment."""
+    """Holds the images of the services that run a built one, and the `BuildInputs` and `BuildFiles` of the deployment."""
 
     built: Mapping[str, Image]
     build_inputs: Mapping[str, str] = {}
+    build_files: Mapping[str, str] = {}
 
 
 class ImagePlan:

@@ -22,7 +22,6 @@ from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.checkout.user import deploying_user
 from cli.stack.deployed.deployed_images import Image, find_release_time, read_deployed_image
 from cli.stack.deployed.node import DeployTargetNode
-from common.compose.variables import COMMIT_VARIABLE
 from common.fs.checkout_identity import CheckoutIdentity
 from common.text.image_reference import parse_reference
 
@@ -57,9 +56,13 @@ def record_builds(
     if not built or not (_has_records(node, project) or _keeps_build_arguments(node, project)):
         return
     checkout = " ".join(_list_checkout_ids(project))
-    commit = _find_commit(project)
     for name, (image, digest) in built.items():
-        body = {"Checkout": checkout, "Inputs": inputs.create_record(name), "Commit": commit}
+        body = {
+            "Checkout": checkout,
+            "Inputs": inputs.create_record(name),
+            "Files": inputs.create_files_record(name),
+            "Commit": inputs.commit,
+        }
         try:
             node.client.post(stack_api_path(project.name, "images"), body, image=f"{image}@{digest}")
         except ApiError as error:
@@ -81,7 +84,6 @@ class BuildRecords:
         self._project = project
         self._inputs = inputs
         self._revisions = revisions
-        self._commit = _find_commit(project)
 
     def find(self, name: str, *, skips_other_commits: bool = False) -> ServiceBuilds | None:
         """Return None if builds are not recorded. The tag's newest image then counts as this checkout's, as in Compose."""
@@ -101,7 +103,7 @@ class BuildRecords:
         released = [read_deployed_image(revision, name).digest for revision in self._revisions]
         foreign = {build["Digest"] for build in builds} - {*own, *released}
         deployed = response.get("DeployedBuilds", [])
-        matches = ((image, build["Digest"]) for build in deployed if self._has_same_inputs(name, build))
+        matches = ((image, build["Digest"]) for build in deployed if self._has_same_files(name, build))
         return ServiceBuilds(
             own=(image, own[0]) if own else None,
             is_latest_foreign=latest in foreign,
@@ -160,8 +162,10 @@ class BuildRecords:
         is_current = built_at > released_at if released_at else build["Digest"] == latest
 
         if is_current and not self._checkout_ids.isdisjoint(build["Checkout"].split()):
-            is_of_other_commit = skips_other_commits and build.get("Commit", "") not in ("", self._commit)
+            is_of_other_commit = skips_other_commits and build.get("Commit", "") not in ("", self._inputs.commit)
             if not (is_of_other_commit or build.get("IsOfOtherStack")) or self.is_image_named(name):
+                return True
+            if self._has_same_files(name, build):
                 return True
         return self._has_same_inputs(name, build) and (is_current or not self.has_deployed_inputs(name))
 
@@ -171,11 +175,17 @@ class BuildRecords:
             return False  # this stack has built it too, possibly before deploys were recorded
         records = [build for build in builds if build["Digest"] == digest]
         return bool(records) and all(
-            build.get("IsOfOtherStack") and not self._has_same_inputs(name, build) for build in records
+            build.get("IsOfOtherStack") and not self._has_same_files(name, build) for build in records
         )
 
     def _has_same_inputs(self, name: str, build: ImageBuildJson) -> bool:
         return bool(build["Inputs"]) and self._inputs.matches(name, build["Inputs"])
+
+    def _has_same_files(self, name: str, build: ImageBuildJson) -> bool:
+        """Unlike the inputs, the files are still the same after a commit, and in another clone."""
+        if files := build.get("Files"):
+            return self._inputs.matches_files(name, files)
+        return self._has_same_inputs(name, build)
 
     @cached_property
     def _checkout_ids(self) -> set[str]:
@@ -184,10 +194,6 @@ class BuildRecords:
 
 def _list_checkout_ids(project: ComposeProject) -> list[str]:
     return CheckoutIdentity(project.files.directory).list_build_ids(deploying_user())
-
-
-def _find_commit(project: ComposeProject) -> str:
-    return project.compose.variables.layers.git.get(COMMIT_VARIABLE, "")
 
 
 def _has_records(node: DeployTargetNode, project: ComposeProject) -> bool:

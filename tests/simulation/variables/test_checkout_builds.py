@@ -160,3 +160,16 @@ def test_push_publishes_only_a_build_of_this_checkout(
     laptop.shoal("compose push")
     clone.shoal("compose push")
     assert pushed == [(2, "team/web"), (3, "team/web")]
+
+
+@pytest.mark.parametrize(
+    ("settings", "instruction"),
+    [(".", "COPY . /app"), ("{context: ., args: [SHOAL_COMMIT]}", "ARG SHOAL_COMMIT")],
+)
+def test_commit_alone_does_not_change_the_files_of_a_build(laptop: Checkout, settings: str, instruction: str) -> None:
+    commit(laptop, 1)
+    compose = COMPOSE.replace("build: .", f"build: {settings}")
+    laptop.write({"compose.yaml": compose, "Dockerfile": f"FROM scratch\n{instruction}\nLABEL image=2\n"})
+    laptop.shoal("compose build")
+    GitRepository(laptop.directory).commit({})
+    assert run(laptop) == (2, 2)

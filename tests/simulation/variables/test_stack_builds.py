@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 
 STAGING_BUILDS = ("up -p staging --build --wait", "compose -p staging build")
@@ -85,3 +86,16 @@ def test_first_deploy_names_the_only_build(laptop: Checkout) -> None:
     check_out(laptop, 2)
     assert "WARNING: web gets an image that another stack" in laptop.shoal("up -p preview --wait --no-build")
     assert deployed(laptop, "preview_web") == 1
+
+
+@each_staging_build
+def test_git_metadata_does_not_prevent_a_promotion(laptop: Checkout, clone: Checkout, command: str) -> None:
+    for checkout in (laptop, clone):
+        check_out(checkout, 2)
+        checkout.write({"Dockerfile": "FROM scratch\nCOPY . /app\nLABEL image=2\n"})
+        GitRepository(checkout.directory).commit({})
+    GitRepository(clone.directory).git("tag", "tested")
+
+    clone.shoal(command)
+    laptop.shoal("up --wait --no-build")
+    assert deployed(laptop) == 2
