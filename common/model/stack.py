@@ -318,6 +318,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/removed_services.py).
     - `unapproved_user`: see manager/state/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/reported_notes.py).
+    - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
     """
 
     spec: StackSpec
@@ -337,6 +338,7 @@ class Stack(Object, frozen=True, kw_only=True):
     removed_services: list[RemovedService] = []
     unapproved_user: str = ""
     reported_notes: dict[str, list[str]] = {}
+    is_new_follow: bool = False
 
     @property
     def current_revision(self) -> Revision:

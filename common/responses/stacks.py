@@ -118,6 +118,7 @@ class GitOpsStateJson(TypedDict, total=False):
 
     Follow: GitOpsSourceJson
     Commit: str
+    IsNewFollow: bool
     Trouble: str
 
 

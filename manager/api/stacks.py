@@ -394,6 +394,7 @@ def _gitops_json(stack: Stack | None) -> GitOpsStateJson:
     return {
         "Follow": struct_json(stack.follow, GitOpsSourceJson),
         "Commit": stack.commit,
+        "IsNewFollow": stack.is_new_follow,
         "Trouble": describe_sync_failure(stack),
     }
 

@@ -81,6 +81,8 @@ def enable_gitops_sync(
 
     stack = cancel_build(stack, "the repository settings changed", view.now)
     stack = replace(stack, sync_requests=stack.sync_requests + 1)
+    if stack.follow is None:
+        stack = replace(stack, is_new_follow=True)
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
     if not credentials and source.url == previous.url:
         sealed = stack.credentials
@@ -236,5 +238,5 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
     revised = next((change.object for change in planned.changes if isinstance(change.object, Stack)), stack)
     others = [change for change in planned.changes if not isinstance(change.object, Stack)]
     deployed = replace(build, status=DEPLOYED, source=source, error="", revision=planned.plan.revision)
-    revised = with_build(replace(revised, commit=source.commit), deployed)
+    revised = with_build(replace(revised, commit=source.commit, is_new_follow=False), deployed)
     return planned._replace(changes=[*others, PutObject(revised)])

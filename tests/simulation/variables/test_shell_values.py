@@ -77,6 +77,14 @@ def test_later_commit_replaces_the_value_of_a_manual_deploy(laptop: Checkout) ->
     assert laptop.environment() == {"KEY": ""}
 
 
+def test_first_commit_fails_if_the_stack_follows_again_after_a_stop(laptop: Checkout) -> None:
+    follow(laptop, REFERENCE)
+    laptop.shoal("stack follow --stop shop")
+    deploy(laptop, REFERENCE, API_KEY="live")
+    follow(laptop, REFERENCE, code=1)
+    assert laptop.environment() == {"KEY": "live"}
+
+
 def test_other_deploys_warn_without_a_question(laptop: Checkout) -> None:
     deploy(laptop, REFERENCE, API_KEY="live")
     with patch.dict(os.environ, API_KEY="rotated"):

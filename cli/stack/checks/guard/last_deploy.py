@@ -101,6 +101,12 @@ class LastDeploy:
         notes = (revision.get("Note", "") for revision in self._revisions)
         return bool(self._followed_commit) or any(note.startswith("commit ") for note in notes)
 
+    @property
+    def is_new_follow(self) -> bool:
+        """Whether no commit was deployed since the stack last started to follow."""
+        is_recorded = bool(self._stack.detail and self._stack.detail.get("IsNewFollow"))
+        return is_recorded or not self.has_followed_commit
+
     def is_own(self, source: Source) -> bool:
         """Return whether this checkout deployed a compose file. Without Git, a job can unpack the project anew each time."""
         identity = self._checkout.identity

@@ -42,7 +42,7 @@ def _loses_value(checkout: Checkout, last: LastDeploy, read: ValueRead, file: st
 
 
 def find_lost_shell_values(checkout: Checkout, last: LastDeploy) -> Iterator[UnintendedChange]:
-    """Yield the references without a default that the last deploy's shell supplied. They stop only a stack's first followed commit."""
+    """Yield the references without a default that the last deploy's shell supplied. They stop only a new follow's first commit."""
     project = checkout.project
     if not last.supplied_names:
         return
@@ -54,7 +54,7 @@ def find_lost_shell_values(checkout: Checkout, last: LastDeploy) -> Iterator[Uni
             cause = Cause(
                 "An earlier deploy took these variables from its shell, and this one drops their values:",
                 f"Store them with `shoal env set -p {project.name} NAME` or `shoal env import`.",
-                is_note=not project.is_followed or last.has_followed_commit,
+                is_note=not (project.is_followed and last.is_new_follow),
             )
             yield UnintendedChange(cause, read.setting, read.name)
 
