@@ -33,7 +33,12 @@ class FakeCluster:
         self.on_node: set[str] = set()
         self.revisions: list[dict[str, Any]] = []
         self.node: Any = SimpleNamespace(
-            client=self, registry="r:5000", is_only_node=False, confines_images=False, is_remote_for=lambda _: False
+            client=self,
+            registry="r:5000",
+            is_only_node=False,
+            is_development=False,
+            confines_images=False,
+            is_remote_for=lambda _: False,
         )
 
     def get(self, path: str) -> dict[str, Any]:

@@ -331,7 +331,9 @@ def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(
         images, "_push_image", lambda _, image, *__: calls.append(("push", image)) or (image, "sha256:1")
     )
-    node: Any = SimpleNamespace(confines_images=False, client=client, registry="r:5000", is_only_node=True)
+    node: Any = SimpleNamespace(
+        confines_images=False, is_development=False, client=client, registry="r:5000", is_only_node=True
+    )
     project = ComposeProject("s", MergedComposeFiles({"services": services, "secrets": {}, "configs": {}}, ""), [])
     built = images.build_project_images(node, project, StatusLines(()))
     assert {name: image for name, (image, _) in built.items()} == {
