@@ -45,20 +45,23 @@ def has_commit(directory: str, commit: str) -> bool:
     return bool(query_git(Path(directory), "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"))
 
 
+def lacks_commit(project: ComposeProject, head: str, commit: str) -> bool:
+    """Return whether `commit` is known not to be in the history of `head`."""
+    if not commit or head in ("", commit):
+        return False
+
+    directory = Path(project.compose.directory)
+    if common := query_git(directory, "merge-base", "--end-of-options", commit, head):
+        return common != commit
+    # A CI job's clone has no history to compare.
+    return query_git(directory, "rev-parse", "--is-shallow-repository") != "true"
+
+
 def describe_missing_commit(project: ComposeProject, head: str, source: SourceJson | None) -> str:
     """Return a warning if the deployed commit, the RevisionSource `source`, is not in the history of `head`."""
-    if not source:
+    if not (source and lacks_commit(project, head, source["Commit"])):
         return ""
-    directory = Path(project.compose.directory)
     commit = source["Commit"]
-    if head in ("", commit):
-        return ""
-
-    common = query_git(directory, "merge-base", "--end-of-options", commit, head)
-    if common == commit:
-        return ""
-    if not common and query_git(directory, "rev-parse", "--is-shallow-repository") == "true":
-        return ""  # a CI job's clone has no history to compare
     return (
         f"Stack {project.name} runs commit {commit[:SHORT_COMMIT_LENGTH]} ({source.get('Subject', '')}), which this "
         "checkout does not include. Unless you want to undo it, run `git pull` first."

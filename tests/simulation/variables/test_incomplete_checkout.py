@@ -6,11 +6,16 @@ from unittest.mock import patch
 import pytest
 
 from cli.stack.deployed.node import DeployTargetNode
+from common.model.feature_gates import VARIABLE_REFERENCES
 from tests.simulation.variables.checkout import STACK_PATH, Checkout, decline
 
 BASE = "services: {web: {image: app, volumes: ['data:/data', './media:/media']}, api: {image: app}}\nvolumes: {data: }"
 BOTH_FILES = "-f compose.yaml -f production.yaml"
 ROUTE = "services: {api: {x-shoal: {web: 'shop.example.com:80'}}}"
+
+
+def find_manager_without_sources(view: object, feature: str) -> str:
+    return "old" if feature == VARIABLE_REFERENCES else ""
 
 
 @pytest.fixture(autouse=True, params=["current", "0.4.0", "0.2.0"])
@@ -19,6 +24,7 @@ def origin_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
         monkeypatch.setattr("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates)
     if request.param == "0.2.0":
         monkeypatch.setattr("cli.stack.commit.request.describe_origin", lambda project: project.files.as_origin())
+        monkeypatch.setattr("manager.stacks.deployed_variables.find_outdated_manager", find_manager_without_sources)
 
 
 def deploy_and_clone(laptop: Checkout, clone: Checkout, tracked: dict[str, str], ignored: dict[str, str]) -> None:

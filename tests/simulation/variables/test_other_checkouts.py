@@ -116,6 +116,29 @@ def test_commit_wins_over_an_edit_of_the_same_setting_unless_it_can_be_a_secret(
     team.clone().shoal(UP, code)
 
 
+def test_only_a_later_commit_wins_over_an_edit(team: Team) -> None:
+    team.repository.commit(compose("command: --requirepass sample"))
+    outdated = team.clone("outdated")
+    team.repository.commit(compose("command: --appendonly --requirepass sample"))
+    team.repository.write(compose("command: --appendonly --requirepass hunter2"))
+    team.laptop.shoal(UP)
+    assert "uncommitted edit of compose.yaml" in outdated.shoal(UP, 1)
+
+    team.repository.commit(compose("command: --aclfile /users"))
+    shallow = Checkout(team.laptop.cluster, outdated.directory.with_name("shallow"))
+    team.repository.git("clone", "-q", "--depth=1", team.repository.directory.as_uri(), str(shallow.directory))
+    shallow.shoal(UP)
+
+
+def test_new_clone_cannot_drop_a_file_that_an_earlier_release_deployed_at_its_path(team: Team) -> None:
+    team.repository.commit(compose("environment: [KEY=sample]"))
+    job = team.clone()
+    job.write({"secrets.yaml": "services: {web: {environment: [KEY=hunter2]}}"})
+    with patch("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates):
+        job.shoal(f"{UP} -f compose.yaml -f secrets.yaml")
+    assert "Without secrets.yaml" in team.clone().shoal(UP, 1)
+
+
 @pytest.mark.parametrize("web", ["env_file: .env", "command: $KEY"])
 def test_advice_for_a_tracked_env_file_lets_later_commits_change_it(team: Team, web: str) -> None:
     team.repository.commit(compose(web) | {".env": "KEY=sample"})

@@ -1,7 +1,7 @@
 """Finds the settings that would change because they came from an uncommitted edit in another checkout.
 
 A checkout with its own edit of the same setting replaces it on purpose, as does a CI job that writes a new tag for every deploy.
-So does a commit that changes the setting, unless it could replace a secret with a sample.
+So does a later commit that changes the setting, unless it could replace a secret with a sample.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from cli.stack.checkout.checkout import Checkout
+from cli.stack.checkout.repository import lacks_commit
 from cli.stack.checkout.settings import Setting
 from cli.stack.checkout.sources import COMPOSE, INCLUDED, Source
 from cli.stack.checkout.value_files import CONTENT, ENV_FILE, ValueRead
@@ -88,10 +89,14 @@ class _ComposeEdits:
                 continue
             if digest != committed and not (digest and has_git):
                 continue  # a commit has removed the setting, or a directory without Git has its own value
-            if digest != committed and self._checkout.commit != source.commit and not _can_hold_secret(setting):
+            if digest != committed and not _can_hold_secret(setting) and self._is_later_than(source.commit):
                 continue  # a commit has its own value
             if not self._was_committed(setting, source):
                 yield setting
+
+    def _is_later_than(self, commit: str) -> bool:
+        head = self._checkout.commit
+        return head != commit and not lacks_commit(self._checkout.project, head, commit)
 
     def _was_committed(self, setting: Setting, source: Source) -> bool:
         if source.commit not in self._histories:

@@ -133,10 +133,17 @@ class LastDeploy:
             name,
             digests={"": ""},
             edits={},
-            checkout="" if self.is_other_directory else self._checkout.identity.id,
+            checkout=self._assume_checkout(),
             tracked=was_followed or self._checkout.files.named(name).read_version(commit) is not None,
             chosen_by=BY_USER if self._were_named else "",
         )
+
+    def _assume_checkout(self) -> str:
+        """A new clone can have the same path. It must not pass for the checkout that named the files, if managers can record that."""
+        can_record_sources = self._project.compose.variables.stored.references is not None
+        if self._were_named and can_record_sources:
+            return (self.summary.get("Origin") or {}).get("Checkout", "")
+        return "" if self.is_other_directory else self._checkout.identity.id
 
     def find_value_sources(self, read: ValueRead) -> list[Source]:
         """Return the recorded sources of a value. A new object, such as a renamed service, gets those of all others."""
