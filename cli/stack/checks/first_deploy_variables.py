@@ -41,7 +41,8 @@ def _index_settings(compose: MergedComposeFiles) -> dict[str, list[Any]]:
     settings = [source.extension]
     for section, entries in compose.sections.items():
         for name in entries:
-            settings.extend(source.sections[section].get(name, {}).values())
+            entry = source.sections[section].get(name, {})
+            settings.extend(value for key, value in entry.items() if key != "develop")  # which is not deployed
 
     index = defaultdict(list)
     for setting in settings:

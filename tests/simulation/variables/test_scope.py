@@ -128,6 +128,14 @@ def test_default_that_was_deployed_is_deployed_again_after_down(laptop: Checkout
     assert clone.service()["Endpoint"]["Ports"][0]["PublishedPort"] == 8080
 
 
+def test_default_in_a_watch_rule_stops_no_deploy(laptop: Checkout) -> None:
+    develop = "develop: {watch: [{action: sync, path: ., target: '${ROOT:-/app}'}]}"
+    laptop.write({"compose.yaml": f"services: {{web: {{image: app, env_file: app.env, {develop}}}}}"})
+    laptop.write({"app.env": "ROOT=/srv"})
+    for command in ("env import app.env", "up -d", "down", "up -d"):
+        laptop.shoal(command)
+
+
 def test_default_cannot_replace_a_deployed_value_after_down(laptop: Checkout, clone: Checkout) -> None:
     laptop.write(PROJECT | {"app.env": "KEY=hunter2"})
     for command in ("env import app.env", "up -d --env-file app.env", "down"):
