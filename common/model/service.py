@@ -417,7 +417,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/validation/normalization.py).
     - `traefik_middlewares`: the labels of other services' middlewares that its routers use (manager/validation/traefik.py).
     - `middleware_sources`: the stacks that define them, by middleware name, except for those of its own stack.
-    - `middleware_roles`: the role that last changed each middleware that it defines (manager/validation/shared_middlewares.py).
+    - `middleware_roles`: the role that last deployed each middleware that it defines (manager/validation/shared_middlewares.py).
     - `schedule`: the job runs at these times instead of on creation and update.
     """
 

@@ -37,7 +37,9 @@ class TraefikMiddlewareLoop:
         return [PutObject(new) for old in services if (new := refresh_traefik_middlewares(view, old)) != old]
 
 
-def _definitions(service: StoredObject | None) -> dict[str, MiddlewareLabels]:
+def _definitions(service: StoredObject | None) -> dict[str, tuple[MiddlewareLabels, str]]:
+    """Return each middleware's labels, and the role that deployed them."""
     if not isinstance(service, Service) or service.pending_delete:
         return {}
-    return defined_traefik_middlewares(service.spec)
+    roles = service.spec.middleware_roles
+    return {name: (labels, roles.get(name, "")) for name, labels in defined_traefik_middlewares(service.spec).items()}

@@ -84,7 +84,8 @@ def _admit_spec(
     spec = normalize_spec(view, spec, old)
     spec = with_node_policy(view, spec)
     spec = with_retained_data(view, spec, current, identity)
-    spec = replace(spec, middleware_roles=record_middleware_roles(spec, old, identity))
+    roles = record_middleware_roles(spec, old, identity, is_stack_deploy=planned is not None)
+    spec = replace(spec, middleware_roles=roles)
     spec = with_imported_middlewares(view, spec, current, identity, planned)
 
     # 2. Validate.

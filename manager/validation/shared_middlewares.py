@@ -27,15 +27,23 @@ def stack_of(spec: ServiceSpec) -> str:
     return spec.labels.get(STACK_LABEL, "")
 
 
-def record_middleware_roles(spec: ServiceSpec, old: ServiceSpec, identity: Caller) -> dict[str, str]:
-    """Return the role that last changed each definition. Restoring a deploy user's definition does not make it an admin's."""
+def record_middleware_roles(
+    spec: ServiceSpec, old: ServiceSpec, identity: Caller, *, is_stack_deploy: bool
+) -> dict[str, str]:
+    """Return the role that last deployed each definition.
+
+    A deploy user's definition becomes an admin's when an admin changes it or deploys it from a file, but not by being restored.
+    """
     previous = defined_traefik_middlewares(old)
     roles = {}
     for name, labels in defined_traefik_middlewares(spec).items():
+        stored_role = spec.middleware_roles.get(name)  # only a spec that derives from a stored one has it
+        is_restored = stored_role == DEPLOY and not is_stack_deploy
+        is_declared = is_stack_deploy and not stored_role and identity.role != DEPLOY
         if labels != previous.get(name):
-            roles[name] = DEPLOY if DEPLOY in (identity.role, spec.middleware_roles.get(name)) else ADMIN
+            roles[name] = DEPLOY if identity.role == DEPLOY or is_restored else ADMIN
         elif name in old.middleware_roles:
-            roles[name] = old.middleware_roles[name]
+            roles[name] = ADMIN if is_declared else old.middleware_roles[name]
     return roles
 
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.auth.caller import Caller
 from common.model import Service, ServiceSpec
-from common.traefik.shared_middlewares import MiddlewareLabels, import_middlewares
+from common.traefik.shared_middlewares import MiddlewareLabels, defined_middlewares, import_middlewares
 from common.web.service_routes import defined_traefik_middlewares, own_traefik_labels, traefik_routes
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import StoreView
@@ -68,9 +68,21 @@ def traefik_label_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from notes
     if notes and all(route.maintenance for route in routes):
         yield "no routes were created from its Traefik labels"
+    yield from _unshared_definition_warnings(view, spec)
     for other in _competing_specs(view_for_caller(view, caller.current_caller()), spec):
         yield from _priority_warnings(spec, other)
         yield from _priority_warnings(other, spec)
+
+
+def _unshared_definition_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    """Report a deploy user's changes, such as a new password, that the routes of other stacks do not get."""
+    for name, labels in defined_traefik_middlewares(spec).items():
+        if spec.middleware_roles.get(name) != caller.DEPLOY:
+            continue
+        users = (service.spec for service in view.find(Service, "uses_middleware", name))
+        followers = (user for user in users if stack_of(spec) in user.middleware_sources.get(name, ()))
+        if any(defined_middlewares(user.traefik_middlewares).get(name) != labels for user in followers):
+            yield f"other stacks keep the earlier definition of middleware {name} until an admin runs `shoal up`"
 
 
 def _competing_specs(view: StoreView, spec: ServiceSpec) -> Iterable[ServiceSpec]:

@@ -122,11 +122,30 @@ async def test_deploy_user_cannot_change_a_middleware_for_another_stack(manager:
 
     await define(manager, "shop", "alice:x", alice)
     assert await admitted_users(manager, "blog_web") == ["ann:x"]
-    await deploy_labels(manager, "shop", None, auth={USERS: "alice:x", "note": "an admin's unrelated change"})
+    service = await manager.get("/services/shop_auth")
+    labels = service["Spec"]["Labels"] | {"note": "an admin's unrelated change"}
+    await update(manager, service["ID"], service["Spec"] | {"Labels": labels})
+    assert (await manager.get("/services/shop_auth"))["Spec"]["Labels"] == labels
     assert await admitted_users(manager, "blog_web") == ["ann:x"]
     await remove_alice(manager)
     await define(manager, "rival", "other:y")
     assert await admitted_users(manager, "blog_web") == ["ann:x"]
+
+
+async def test_admin_shares_a_deploy_users_change_by_deploying_it(manager: Api, alice: Headers) -> None:
+    await define(manager, "shop", "revoked:x")
+    await protect(manager, "blog")
+    await add_deploy_user(manager, "alice")
+    request = {"Project": {"services": {"auth": {"image": "x", "deploy": {"labels": {USERS: "rotated:x"}}}}}}
+
+    for _ in range(2):
+        assert "until an admin runs `shoal up`" in str(await manager.post(f"{STACKS}/shop", request, alice))
+        await manager.settle()
+        assert await admitted_users(manager, "blog_web") == ["revoked:x"]
+
+    assert "until an admin" not in str(await manager.post(f"{STACKS}/shop", request))
+    await manager.settle()
+    assert await admitted_users(manager, "blog_web") == ["rotated:x"]
 
 
 async def test_deploy_user_cannot_remove_a_middleware_for_another_stack(manager: Api, alice: Headers) -> None:
