@@ -79,7 +79,7 @@ def keep_foreign_services(view: StoreView, prepared: PreparedDeployment) -> Prep
     if replaced := sorted(foreign.keys() - kept.keys()):
         notes.append(
             f"this project takes over {summarize_names(replaced)} of stack {name}, deployed from {foreign[replaced[0]]}: "
-            "if that is another project, run `shoal stack rollback` and use -p"
+            f"if that is another project, run `shoal stack rollback {name}` and use -p"
         )
     inactive, notes = [*deployment.inactive, *kept], [*deployment.notes, *notes]
     return prepared._replace(deployment=replace(deployment, inactive=inactive, notes=notes))

@@ -92,7 +92,7 @@ def check_project_volumes_kept(view: StoreView, name: str, project: Sections, se
             message = (
                 f"the data of {display_path(path)} is in a volume, but this deploy would mount {host_source(project, mount)} "
                 "on a node instead: deploy with `shoal up`, after upgrading the client. To use that directory on purpose, run "
-                "`shoal down` first"
+                f"`shoal down -p {name}` first"
             )
             raise DeployRejected([ComposeError(f"services.{service}.volumes", message)])
 

@@ -64,12 +64,13 @@ def _find_second_data_stores(
         for mount in _mounts(spec):
             if other := _find_namesake_writer(view, stack, key, spec, mount):
                 writer = redact_if_hidden(view, other, f"service {key} of stack {stack_name_of(other)}")
+                removal = redact_if_hidden(view, other, f"that stack with `shoal down -p {stack_name_of(other)}`")
                 yield ComposeError(
                     f"services.{key}",
                     f"{writer} already writes to volume {mount.source}, and a second data store would corrupt it. "
                     f"For new, empty data, give the volume another `name` in stack {stack} only, with an override file "
                     f"or a variable. If the data belongs to stack {stack}, do that in the other stack instead, or remove "
-                    "that stack with `shoal down`, without -v. To allow both writers, declare the volume with only its "
+                    f"{removal}, without -v. To allow both writers, declare the volume with only its "
                     "`name` and `external: true`",
                 )
 

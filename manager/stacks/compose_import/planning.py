@@ -88,7 +88,7 @@ def describe_possible_projects(view: StoreView, prepared: PreparedDeployment) ->
         if node and _has_returned_to_compose(view, prepared.name, project):
             yield (
                 f"WARNING: project {prepared.name} has returned to {_locate(view, project)} since its import, so the "
-                "stack's volumes may be outdated. To import it again, remove them with `shoal down -v` first"
+                f"stack's volumes may be outdated. To import it again, remove them with `shoal down -v -p {prepared.name}` first"
             )
     if len(prepared.services) == 1 and not prepared.deployment.project.get("volumes"):
         return  # unrelated projects often have one service of the same name, and this one declares no data
@@ -197,7 +197,9 @@ def _select_project(view: StoreView, prepared: PreparedDeployment) -> FoundCompo
     if deployment.only or deployment.no_start:
         raise InvalidArgument("an import deploys and starts the whole project: omit Only and NoStart")
     if view.find(Service, "stack", name) or find_stack(view, name):
-        raise Conflict(f"stack {name} already exists: omit --import to update it, or remove it with `shoal down` first")
+        raise Conflict(
+            f"stack {name} already exists: omit --import to update it, or remove it with `shoal down -p {name}` first"
+        )
 
     possible = [*_list_possible_projects(view, prepared)]
     projects = [project for project in possible if project.containers] or possible[:1]

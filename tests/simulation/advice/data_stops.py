@@ -293,7 +293,7 @@ DATA_STOPS = [
         [
             Remedy("give the volume another", name_volume_in_this_stack, '"separate"', '"rows"'),
             Remedy("do that in the other stack", name_volume_in_the_other_stack, '"rows"'),
-            Remedy("shoal down", lambda team, text: team.run_there(f"{text} -p production"), '"rows"'),
+            Remedy("shoal down", Team.run_here, '"rows"'),
             Remedy("external: true", lambda team, text: team.commit_replacement("rows", f"rows, {text}"), '"rows"'),
         ],
     ),
