@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.advice.cluster_stops import CLUSTER_STOPS
 from tests.simulation.advice.daemon import DaemonWithFiles
 from tests.simulation.advice.data_stops import DATA_STOPS
+from tests.simulation.advice.import_stops import IMPORT_STOPS
 from tests.simulation.advice.service_stops import SERVICE_STOPS
 from tests.simulation.advice.setting_stops import SETTING_STOPS
 from tests.simulation.advice.stop import Remedy, Stop
@@ -16,7 +18,7 @@ from tests.simulation.advice.team import Team
 from tests.simulation.sequences import virtual
 from tests.simulation.variables.checkout import AnyProjectWorld
 
-STOPS = [*SETTING_STOPS, *DATA_STOPS, *SERVICE_STOPS]
+STOPS = [*SETTING_STOPS, *DATA_STOPS, *SERVICE_STOPS, *IMPORT_STOPS, *CLUSTER_STOPS]
 COMMAND_OR_SETTING = re.compile(r"(shoal|git|docker compose) |-|x-shoal")
 COMMAND_NAME = re.compile(r"shoal (env|compose) \w+")  # mentioned without arguments
 CASES = [
