@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.daemon import daemon
-from tests.harness.laptop import Laptop
+from tests.harness.laptop import DEVELOPMENT_FLAGS, Laptop
 from tests.harness.registry import docker_registry
 
 IMAGE = "127.0.0.1:5999/team/app"
@@ -42,3 +42,28 @@ def test_push_publishes_the_latest_build_and_keeps_the_tags_of_a_server(flags: t
             server.run("shop", "build", "--push", "web")
             assert read_version(IMAGE) == "1"
             assert [read_published_version(IMAGE), read_published_version(f"{IMAGE}:extra")] == ["2", "2"]
+
+            server.write("shop/Dockerfile", "FROM busybox\nLABEL version=3\n")
+            shoald.shoal("build", "-t", IMAGE, str(tmp_path / "shop")).check_returncode()
+            assert not server.succeeds("shop", "push"), "the tag is newer than the service's build"
+
+            server.write("shop/Dockerfile", "FROM busybox\nLABEL version=1\n")
+            server.run("shop", "build", "web")
+            server.run("shop", "push")
+            assert read_published_version(IMAGE) == "1"
+
+
+def test_push_on_a_development_node_publishes_the_image_that_the_tag_names(tmp_path: Path) -> None:
+    with daemon(*DEVELOPMENT_FLAGS, start=False) as shoald:
+        laptop = Laptop(shoald, tmp_path, sys.executable, "-m", "shoal", "compose")
+        laptop.install()
+        laptop.check_out("shop", {"web": {"build": ".", "image": IMAGE}})
+        laptop.write("shop/Dockerfile", "FROM busybox\nLABEL version=1\n")
+        laptop.run("shop", "build")
+        laptop.write("shop/Dockerfile", "FROM busybox\nLABEL version=2\n")
+        shoald.shoal("build", "-t", IMAGE, str(tmp_path / "shop")).check_returncode()
+
+        with docker_registry(shoald, 5999):
+            laptop.run("shop", "push")
+            shoald.docker("pull", IMAGE)
+        assert shoald.docker("inspect", "-f", "{{.Config.Labels.version}}", IMAGE).strip() == "2"

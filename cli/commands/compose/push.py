@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from typing import Any
 
 import click
 
@@ -22,6 +23,7 @@ from cli.show.progress import print_progress_messages
 from cli.stack.build.config import plan_builds
 from cli.stack.build.images import (
     find_tagged_build,
+    gets_compose_tags,
     has_local_image,
     pin_image,
     tag_image,
@@ -34,6 +36,7 @@ from cli.stack.current import load_current_project
 from cli.stack.deployed.deployed_images import Image, fetch_revisions
 from cli.stack.deployed.node import DeployTargetNode
 from common.notation.references import split_image_reference
+from common.notation.times import timestamp_seconds
 from common.text.image_reference import parse_reference
 
 
@@ -67,6 +70,10 @@ def _list_publishable(project: ComposeProject) -> list[str]:
 
 def _find_own_build(node: DeployTargetNode, project: ComposeProject, records: BuildRecords, name: str) -> Image:
     """Raise CliError instead of returning an image that another checkout has built from other files."""
+    published = built_image_name(project, name)
+    if gets_compose_tags(node) and has_local_image(node, published):
+        return published, ""  # `shoal build -t` and `shoal tag` also set it
+
     target = target_image_name(node, project, name)
     builds = records.find(name)
     image = find_tagged_build(node, target) if builds is None else builds.own
@@ -75,7 +82,40 @@ def _find_own_build(node: DeployTargetNode, project: ComposeProject, records: Bu
         image = deployed if deployed and deployed[0] == target else None
     if image is None:
         raise CliError(f"service {name} has no build of this checkout to push: run `shoal compose build --push {name}`")
+    if _is_superseded(node, image, published):
+        raise CliError(
+            f"the node's image {published} is newer than your build of service {name}: publish that image with "
+            f"`shoal push {published}`, or your files with `shoal compose build --push {name}`"
+        )
     return image
+
+
+def _is_superseded(node: DeployTargetNode, build: Image, published: str) -> bool:
+    """Return whether the node's tag names an image that was created after the build. A server does not record whose it is."""
+    tagged = _inspect_image(node.client, published)
+    if tagged is None:
+        return False
+    built = node.client.get(image_api_path(_ensure_local(node, build, quiet=True), "json"))
+    times = (built.get("Created"), built["Metadata"]["LastTagTime"])  # a cached build keeps its creation time
+    return timestamp_seconds(tagged.get("Created")) > max(map(timestamp_seconds, times))
+
+
+def _inspect_image(client: DaemonClient, name: str) -> dict[str, Any] | None:
+    try:
+        image: dict[str, Any] = client.get(image_api_path(name, "json"))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return None
+    return image
+
+
+def _ensure_local(node: DeployTargetNode, image: Image, *, quiet: bool) -> str:
+    """Return the image's reference on the node, after pulling it if another manager has built it."""
+    reference = pin_image(*image)
+    if not has_local_image(node, reference):
+        pull_image(node.client, *split_image_reference(reference), quiet=quiet)
+    return reference
 
 
 def push_builds(
@@ -99,10 +139,7 @@ def push_builds(
 
 
 def _push_as(node: DeployTargetNode, image: Image, published: str, *, quiet: bool) -> None:
-    source = pin_image(*image)
-    if not has_local_image(node, source):  # another manager has built it
-        pull_image(node.client, *split_image_reference(source), quiet=quiet)
-
+    source = _ensure_local(node, image, quiet=quiet)
     reference = parse_reference(published).with_default_tag()
     repository, tag = split_image_reference(str(reference))
     # The node can delete its copy like any other build, but the built-in registry must keep what a user has pushed.
@@ -118,19 +155,13 @@ def _push_as(node: DeployTargetNode, image: Image, published: str, *, quiet: boo
 @contextmanager
 def _tagged_temporarily(client: DaemonClient, source: str, name: str) -> Iterator[None]:
     """Restore the node's tag afterward, because tasks with `pull_policy: missing` run the image that it names."""
-    try:
-        previous = client.get(image_api_path(name, "json"))["Id"]
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        previous = ""
-
+    previous = _inspect_image(client, name)
     tag_image(client, source, name)
     try:
         yield
     finally:
         if previous:
-            tag_image(client, previous, name)
+            tag_image(client, previous["Id"], name)
         else:
             client.delete(image_api_path(name), noprune=True)
 
