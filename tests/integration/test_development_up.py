@@ -141,3 +141,14 @@ def test_build_shows_its_output_gets_its_name_and_keeps_its_argument(laptop: Lap
 
     laptop.run("built", "down", "--rmi", "all")
     assert "127.0.0.1:5999/app" not in laptop.engine.docker("images")
+
+
+def test_attached_up_exits_once_the_reader_of_its_output_has_exited(laptop: Laptop) -> None:
+    laptop.check_out("piped", {"web": service("while :; do echo ready; sleep 0.1; done")})
+    with laptop.terminal("piped", "up") as up:
+        up.stdout.readline()
+        up.stdout.close()
+        up.wait(timeout=60)
+        assert "Traceback" not in up.stderr.read()
+    assert "piped/web" in laptop.running()
+    laptop.run("piped", "down")

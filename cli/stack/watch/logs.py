@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import takewhile
 
 from cli.api.client import DaemonClient
@@ -33,6 +33,7 @@ class StackLogs:
         self._attachment = attachment
         self._explained_services: set[str] = set()
         self._followed_ids: set[str] = set()
+        self._is_output_closed = False
 
         prefixer = ComposeLogPrefixer(client, self._list_services(), stack) if attachment.has_prefixes else None
         self._printer = TaskLogPrinter(client, prefixer, since, timestamps=attachment.has_timestamps)
@@ -42,10 +43,11 @@ class StackLogs:
 
         With `restarts`, keep streaming after they have exited, because they may be restarted. Otherwise, each service's first
         failure gets a full report, and CliError is raised if it keeps an awaited service from starting on a development node.
+        Raises BrokenPipeError if the reader of the output has exited.
         """
         reported = {name: state.failure_reason for name, state in monitor.poll_health().items()}
         unstarted = {*self._attachment.awaited} if self._attachment.fails_with_dependency else set()
-        for states in takewhile(bool, monitor.watch_health()):
+        for states in self._watch_health(monitor):
             unstarted = {name for name in unstarted if name in states and not states[name].started}
             blocked = sorted(name for name in unstarted if states[name].dependency_failed)
             have_exited = all(states[name].has_ended for name in self._attachment.awaited if name in states)
@@ -75,6 +77,13 @@ class StackLogs:
                 with _reporting_interruption(services[task["ServiceID"]]):
                     self._printer.print_rest_of_task(services[task["ServiceID"]], task["ID"])
 
+    def _watch_health(self, monitor: DeploymentMonitor) -> Iterator[dict[str, ServiceHealth]]:
+        """Yield the services' health until all are removed, and re-raise a log thread's BrokenPipeError."""
+        for states in takewhile(bool, monitor.watch_health()):
+            if self._is_output_closed:
+                raise BrokenPipeError
+            yield states
+
     def _list_services(self) -> list[Service]:
         listed = self._client.get("/services", filters={"label": [f"{STACK_LABEL}={self._stack}"]})
         return [service for service in listed if self._is_logged(service)]
@@ -101,13 +110,17 @@ class StackLogs:
 
     def _follow_reporting_errors(self, monitor: DeploymentMonitor) -> None:
         try:
-            self.follow(monitor, restarts=True)
+            with suppress(BrokenPipeError):  # the main thread still has to watch files or stop services
+                self.follow(monitor, restarts=True)
         except CliError as error:
             _print_status(f"log stream interrupted: {error.message}")
 
     def _stream_service_logs(self, service: Service) -> None:
-        with _reporting_interruption(service):
-            self._printer.follow_service(service)
+        try:
+            with _reporting_interruption(service):
+                self._printer.follow_service(service)
+        except BrokenPipeError:
+            self._is_output_closed = True
 
 
 @contextmanager
