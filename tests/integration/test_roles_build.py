@@ -94,6 +94,9 @@ def test_deploy_user_builds_and_deploys_with_a_token(site: BuildNode) -> None:
     images = shoal("service", "ls", "--format", "{{.Image}}").split()
     assert sorted(images) == [f"localhost:5000/{name}:latest" for name in ("shop-child", "shop-twin", "shop/app")]
     assert shoal("exec", "shop_child", "cat", "/result") == "built\n"
+    for command in (["push"], ["build", "--push", "web"]):
+        compose = (sys.executable, "-m", "shoal", "compose", "-f", "project/compose.yaml")
+        assert "publishing images requires the admin role" in site.run("env", *variables, *compose, *command).stderr
     shoal("down", "-p", "shop")
     until(lambda: not site.host.docker("ps", "-aq").strip(), "all containers are removed")
 

@@ -86,9 +86,11 @@ def build(
     args = {name: value if equals else None for name, equals, value in (text.partition("=") for text in build_arg)}
     built = build_services(session, project, args, no_cache=no_cache, pull=pull, quiet=quiet, agents=dict(agents))
     if push:
-        from cli.commands.compose.push import push_builds
+        from cli.commands.compose.push import check_push_permission, push_builds
 
-        push_builds(DeployTargetNode(session.client), project, built, quiet=quiet)
+        node = DeployTargetNode(session.client)
+        check_push_permission(node, project)
+        push_builds(node, project, built, quiet=quiet)
 
 
 def build_services(

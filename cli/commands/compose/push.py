@@ -53,6 +53,7 @@ def push(
     project = load_current_project(session, names)
     project = project if include_deps else project._replace(only=project.options.services)
     node = DeployTargetNode(session.client)
+    check_push_permission(node, project)
     inputs = BuildInputs(project, plan_builds(project))
     records = BuildRecords(node, project, inputs, fetch_revisions(node.client, project.name))
 
@@ -61,6 +62,15 @@ def push(
         with _tolerating_failure(ignore_push_failures):
             built[name] = _find_own_build(node, project, records, name)
     push_builds(node, project, built, quiet=quiet, ignore_failures=ignore_push_failures)
+
+
+def check_push_permission(node: DeployTargetNode, project: ComposeProject) -> None:
+    """Raise CliError for a deploy user, to whom the node would only deny an intermediate step."""
+    if node.confines_images and _list_publishable(project):
+        raise CliError(
+            "publishing images requires the admin role: push as an admin, or only run `shoal compose build`, "
+            "which stores the images in the cluster's registry"
+        )
 
 
 def _list_publishable(project: ComposeProject) -> list[str]:
