@@ -6,8 +6,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.harness.git_repository import GitRepository
+from tests.simulation.sequences.builder import OUTSIDE_REGISTRY
 from tests.simulation.sequences.invariants import require
-from tests.simulation.sequences.target import Target
+from tests.simulation.sequences.target import Result, Target
 from tests.simulation.sequences.user import StackUser
 
 UNRELEASED = 987654321  # the end of the image's digest
@@ -20,7 +21,7 @@ class BuildSteps:
         self._user = user
 
     def do_foreign_build(self, command: str) -> None:
-        """Let a teammate build a branch, and then "run", "create", deploy with "no-build", or deploy with "up"."""
+        """Let a teammate build a branch, and then "run", "create", "publish", deploy with "no-build", or deploy with "up"."""
         self._user.do_heal()
         self._build_branch()
         self._check_build_is_ignored(command)
@@ -61,13 +62,29 @@ class BuildSteps:
         }
         if command == "run" and "migrate" not in user.file.names:
             return  # the other services never exit
-        result = user.shoal(*commands[command])
+        result = self._publish() if command == "publish" else user.shoal(*commands[command])
 
         is_used = str(UNRELEASED) in json.dumps(self._target.get("/services"))
+        is_used |= command == "publish" and str(UNRELEASED) in result.output
         is_unchanged = before == self._specs()
         require(user.is_acceptable(result) and is_unchanged and not is_used, "foreign-build-is-ignored", result.output)
         require("your file" not in result.output, "deployed-dependencies-match", result.output)
         self._target.wait(45)
+
+    def _publish(self) -> Result:
+        """Run `compose push` with `image` names that select the same builds as no name does."""
+        user = self._user
+        images = {
+            user.file.names[role]: {"image": f"{OUTSIDE_REGISTRY}/{service['Spec']['Name'].replace('_', '-', 1)}"}
+            for role, service in user.deployed().items()
+            if role != "db"
+        }
+        file = user.directory / "published.json"
+        file.write_text(json.dumps({"services": images}))
+        result = user.shoal("compose", "-f", "compose.yaml", "-f", file.name, "push")
+        file.unlink()
+        require(result.output.count("published sha256") == len(images), "foreign-build-is-ignored", result.output)
+        return result
 
     def _build_branch(self) -> None:
         user = self._user

@@ -14,6 +14,8 @@ from common.model.registry import repository_object_id, tag_id
 from manager.store.base import PutObject
 from tests.simulation.sequences.world import World
 
+OUTSIDE_REGISTRY = "registry.test"
+
 
 class SimulatedBuilder:
     """An image's ID and digest are the number that ends its Dockerfile."""
@@ -28,6 +30,8 @@ class SimulatedBuilder:
             web.post("/build", self._build),
             web.post("/images/{name:.+}/tag", self._tag),
             web.post("/images/{name:.+}/push", self._push),
+            web.get("/images/{name:.+}/json", self._inspect),
+            web.delete("/images/{name:.+}", self._untag),
             web.get("/distribution/{name:.+}/json", self._describe),
         ]
 
@@ -43,12 +47,26 @@ class SimulatedBuilder:
         self._local[f"{request.query['repo']}:{request.query['tag']}"] = self._local[request.match_info["name"]]
         return web.Response(status=201)
 
+    async def _inspect(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        if name not in self._local:
+            raise NotFound(f"no such image: {name}")
+        return http.json_response({"Id": self._local[name]})
+
+    async def _untag(self, request: web.Request) -> web.Response:
+        del self._local[request.match_info["name"]]
+        return http.json_response([])
+
     async def _push(self, request: web.Request) -> web.Response:
         repository = request.match_info["name"]
         tagged = f"{repository}:{request.query['tag']}"
         digest = self._local[tagged]
+        if repository.startswith(OUTSIDE_REGISTRY):
+            return http.json_response({"status": f"published {digest}"})
+
         for reference in (tagged, f"{tagged}@{digest}", f"{repository}@{digest}"):
             self._pushed[reference] = digest
+        self._local[f"{repository}@{digest}"] = digest
         self._store_manifest(repository.partition("/")[2], request.query["tag"], digest)
         return http.json_response({"aux": {"Digest": digest}})
 

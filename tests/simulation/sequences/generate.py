@@ -179,7 +179,7 @@ class _Generator:
             steps.append("up")
         self._extend(steps, weights, length - 2)
         if self._builds:
-            command = self._choose("run", "run", "create", "no-build", "up")
+            command = self._choose("run", "publish", "create", "no-build", "up")
             steps.append(self._choose(f"foreign-build {command}", f"staging-build {command}", "abandoned-build"))
         if self._uses_editor:
             steps.append(f"dashboard-edit {self._choose(1, 2, 3)}")

@@ -142,6 +142,7 @@ SEQUENCES = {
         "up; edit volume data2; edit network back; up; edit dbenv next; up; stop all; prune; rollback-to 0"
     ),
     "builds of other stacks and commits": "edit build yes; staging-build no-build; staging-build run; abandoned-build",
+    "compose push": "edit build yes; foreign-build publish; staging-build publish",
     "built images": f"edit build yes; up; {NEXT}; planned-up; rollback; heal; {NEXT}; push",
     "plan of reverted code after a failed release": (
         f"edit build yes; up; {NEXT}; edit fault web-crash; detach; edit undo all; planned-up"
