@@ -8,7 +8,7 @@ from common.model import Service
 from common.model.stack import DEPLOYING
 from manager.state.dependencies import is_replacing_tasks
 from manager.state.health import ServiceHealth
-from manager.state.progress import advance_progress, is_ready, monitored_time
+from manager.state.progress import advance_progress, is_ready, monitor_deadline, monitored_time
 from manager.state.progress_lookup import find_service_stack, progress_in_revision
 from manager.state.task_condition import TaskCondition, classify_task, slow_start_deadline
 from manager.state.task_counts import tasks_in_phase
@@ -19,6 +19,7 @@ def progress_json(view: StoreView, service: Service, health: ServiceHealth, numb
     """Return the service's progress in revision `number`, or None if that is not recorded.
 
     `Ready` means that only the monitor period remains, of which `MonitoredSeconds` have passed.
+    `Monitored` means that it has ended too, so that the deploy at most waits for removed replicas to stop.
     `TaskID` names the task that failed, or the slow one that has `SecondsLeft`.
     `Waiting` means that the managers are still deciding, whatever the service's health says.
     """
@@ -36,6 +37,7 @@ def progress_json(view: StoreView, service: Service, health: ServiceHealth, numb
     result["Ready"] = is_ready(view, service, health)
     if result["Ready"]:
         result["MonitoredSeconds"] = monitored_time(view, service).total_seconds()
+        result["Monitored"] = not (monitor_deadline(view, service) or is_replacing_tasks(service))
     result["Waiting"] = _has_tolerated_delay(view, service)
     return result | _slow_start_json(view, service)
 

@@ -144,6 +144,7 @@ class DeploymentMonitor:
                 break
         lines.finish()
 
+        pending = [name for name in pending if not self._only_awaits_removed_replicas(name)]
         if failed and (strict or any(self._convergence[name].has_update_failed for name in failed)):
             raise self.describe_failure(failed, states)
         if pending and strict:
@@ -177,6 +178,11 @@ class DeploymentMonitor:
         if blocked:
             raise self.describe_failure(blocked, states, f"services could not start for {BLOCKED_START_TIMEOUT:g}s:")
         _warn_about_failures(states)
+
+    def _only_awaits_removed_replicas(self, name: str) -> bool:
+        """As in Compose, the time that they take to stop does not make a deploy time out."""
+        progress = read_progress(self._services[name])
+        return bool(progress and progress.is_monitored)
 
     def _has_update_failed(self, name: str, health: ServiceHealth) -> bool:
         """Return whether the deploy has updated the service to a failing version, even if the managers keep that version."""

@@ -19,6 +19,7 @@ class DeployProgress(NamedTuple):
     is_waiting: bool = False
     seconds_left: int | None = None
     monitored_seconds: float = 0  # managers of 0.3.0 report only the end of the monitor period
+    is_monitored: bool = False
 
 
 def read_progress(service: Service) -> DeployProgress | None:
@@ -34,6 +35,7 @@ def read_progress(service: Service) -> DeployProgress | None:
         is_waiting=raw.get("Waiting", False),
         seconds_left=raw.get("SecondsLeft"),
         monitored_seconds=raw.get("MonitoredSeconds", 0),
+        is_monitored=raw.get("Monitored", False),
     )
 
 

@@ -41,3 +41,10 @@ def test_up_waits_briefly_for_the_replicas_that_it_removes(laptop: Checkout, sto
     laptop.shoal("up --wait --scale web=2")
     laptop.shoal("up --wait --wait-timeout 30")
     assert laptop.shoal("service ls --format '{{.Replicas}}'").strip() == replicas
+
+
+def test_removed_replicas_do_not_time_a_deploy_out(laptop: Checkout) -> None:
+    laptop.cluster.world.behavior = lambda task: Behavior(stop_time=600)
+    laptop.write({"compose.yaml": "services: {web: {image: app}}"})
+    laptop.shoal("up --wait --scale web=2")
+    laptop.shoal("up --wait --wait-timeout 10")
