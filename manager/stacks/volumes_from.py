@@ -10,11 +10,10 @@ from graphlib import CycleError, TopologicalSorter
 
 from msgspec.structs import replace
 
+from common.compose.names import OWNER_VERSIONS_LABEL
 from common.model import Service, ServiceSpec
 from common.specs.single_node import referenced_service, split_volume_source
 from manager.store.base import StoreView
-
-OWNER_VERSIONS_LABEL = "shoal.volumes-from"  # on the container: SERVICE_ID.VERSION of each owner
 
 
 def _list_owners(spec: ServiceSpec) -> list[str]:

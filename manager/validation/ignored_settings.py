@@ -16,6 +16,7 @@ from common.compose.names import (
     COMPOSE_MODE_LABEL,
     EXPOSE_LABEL,
     NO_AUTOMATIC_ROUTE_LABEL,
+    OWNER_VERSIONS_LABEL,
     READY_TIMEOUT_LABEL,
     RETAINS_DATA_LABEL,
     VOLUMES_RENEWED_LABEL,
@@ -61,6 +62,7 @@ _SERVICE_LABELS = (
     RETAINS_DATA_LABEL,
     VOLUMES_RENEWED_LABEL,
 )
+_CONTAINER_LABELS = (TRAEFIK_PORT_LABEL, PRE_START_LABEL, OWNER_VERSIONS_LABEL)
 _MOUNT_LABELS = (*PLACEMENT_LABELS, *map(MOUNT_LABELS.current_name, PLACEMENT_LABELS), EMPTY_LABEL, EXTERNAL_LABEL)
 
 
@@ -98,7 +100,7 @@ def ignored_setting_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str
     yield from _label_warnings(
         "label", (label for label in spec.labels if not _is_route_option(label)), _SERVICE_LABELS
     )
-    yield from _label_warnings("container label", container.labels, (TRAEFIK_PORT_LABEL, PRE_START_LABEL))
+    yield from _label_warnings("container label", container.labels, _CONTAINER_LABELS)
     for mount in container.mounts:
         yield from (f"mount {mount.target}: {warning}" for warning in _mount_warnings(view, spec, mount))
 

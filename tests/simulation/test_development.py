@@ -383,7 +383,7 @@ def test_task_with_volumes_from_is_prepared_after_its_owner_and_follows_its_upda
     project = {"web": web | changes, "db": service("fourth")}
     laptop.up("app", project, only=["db"])
     assert live_task_ids(laptop)["app_web"] == {running.id}
-    laptop.up("app", project)
+    assert "has no effect" not in str(laptop.up("app", project))
     assert live_task_ids(laptop)["app_web"] != {running.id}
     assert not laptop.up("app", project).changed
 
