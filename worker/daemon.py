@@ -512,7 +512,7 @@ class WorkerDaemon:
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, self._images, self._volumes, containers, self._synced_mounts),
             *build.routes(events, self._images, containers, builder, image_access),
-            *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session)),
+            *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session), manager),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers, manager, image_access),
             *streams.routes(settings, events, runtime, containers),

@@ -150,3 +150,23 @@ def test_recreated_network_keeps_its_subnet_and_the_data_of_its_services(shoald:
         until(lambda: laptop.succeeds("shop", "exec", "-T", "web", "wget", "-qO-", "db"), "web reaches db")
         laptop.run("shop", "exec", "-T", "db", "touch", f"/data/{is_internal}")
     assert laptop.run("shop", "exec", "-T", "db", "ls", "/data").split() == ["False", "True"]
+
+
+def test_docker_start_undoes_docker_stop(shoald: Daemon, laptop: Laptop) -> None:
+    db = {**IDLE, "volumes": ["/data"], "restart": "unless-stopped"}
+    laptop.check_out("shop", {"db": db, "web": {**IDLE, "depends_on": ["db"], "container_name": "web"}})
+    laptop.run("shop", "up", "-d")
+    shoald.docker("exec", "shop-db-1", "touch", "/data/kept")
+
+    shoald.docker("stop", "shop-db-1")
+    shoald.docker("start", "shop-db-1")
+    assert shoald.docker("exec", "shop-db-1", "ls", "/data").strip() == "kept"
+
+    shoald.docker("stop", "web", "shop-db-1")
+    until(lambda: shoald.call_api("/services/shop_db").get("Stopped"), "docker stop has stopped the service")
+    with pytest.raises(AssertionError, match="its task has finished"):
+        shoald.docker("start", "--attach", "web")
+    with pytest.raises(AssertionError, match="waiting for db to start, which is stopped"):
+        shoald.docker("start", "web")
+    shoald.docker("start", "shop-db-1")
+    until(lambda: find_pid(shoald, "web"), "web follows its dependency")

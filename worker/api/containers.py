@@ -30,6 +30,7 @@ from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.reasons import ErrorCode
 from common.settings import DaemonSettings
 from worker.agent.one_off import claim_container
+from worker.api.task_start import FinishedTaskStarter
 from worker.api.versions.creation import (
     apply_top_level_runtime,
     check_api_version_support,
@@ -45,6 +46,7 @@ from worker.engine.lifecycle.running import StopHook
 from worker.engine.lifecycle.update import ContainerUpdateRequest
 from worker.engine.views import listing
 from worker.host.host import architecture
+from worker.membership.manager_api import LocalManagerClient
 from worker.runtime.oci import available_runtimes
 
 
@@ -57,10 +59,13 @@ class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
 
 
 class _ContainerEndpoints:
-    def __init__(self, settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook) -> None:
+    def __init__(
+        self, settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook, tasks: FinishedTaskStarter
+    ) -> None:
         self._containers = containers
         self._settings = settings
         self._stop_hook = stop_hook
+        self._tasks = tasks
 
     def routes(self) -> list[web.RouteDef]:
         actions = {
@@ -114,7 +119,11 @@ class _ContainerEndpoints:
     async def start(self, request: web.Request) -> web.Response:
         if request.query.get("checkpoint"):
             raise Unsupported("checkpoints are not supported: start the container without one")
-        return empty_response(204 if await self._containers.start(_container_ref(request)) else 304)
+        ref = _container_ref(request)
+        if self._settings.dev and (finished := await self._tasks.find(ref)):
+            await self._tasks.start(finished)
+            return empty_response()
+        return empty_response(204 if await self._containers.start(ref) else 304)
 
     async def stop(self, request: web.Request) -> web.Response:
         stopped = await self._containers.stop(
@@ -227,5 +236,7 @@ def _check_platform(text: str) -> None:
         raise NotFound(f"no image for platform {text}: this node runs linux/{architecture()}")
 
 
-def routes(settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook) -> list[web.RouteDef]:
-    return _ContainerEndpoints(settings, containers, stop_hook).routes()
+def routes(
+    settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook, manager: LocalManagerClient
+) -> list[web.RouteDef]:
+    return _ContainerEndpoints(settings, containers, stop_hook, FinishedTaskStarter(containers, manager)).routes()

@@ -18,6 +18,10 @@ class RecurringEvent(Generic[T]):
     def __init__(self) -> None:
         self._waiters: list[asyncio.Future[T]] = []
 
+    @property
+    def has_waiters(self) -> bool:
+        return bool(self._waiters)
+
     def next_occurrence(self) -> asyncio.Future[T]:
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._waiters.append(future)

@@ -82,11 +82,13 @@ def _check_startable(container: Container) -> None:
 def _check_not_finished(container: Container) -> None:
     if container.is_permanently_stopped:
         service = container.labels.get(SERVICE_NAME_LABEL, "SERVICE")
-        raise Conflict(
+        error = Conflict(
             f"cannot start container {container.name}: its task has finished; if it is not replaced automatically, "
             f"run `shoal start {service}`",
             ("container", container.id),
         )
+        container.attach_waiters.fail(error)
+        raise error
 
 
 async def _start_run(deps: ContainerDeps, container: Container, *, restart_count: int) -> None:
