@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.compose.runtime_policy import COMPOSE_POLICY, DEVELOPMENT_POLICY, SWARM_POLICY, runtime_policy
-from common.errors import Conflict, InvalidArgument
+from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Deployment, Network, Service, Task, TaskState
 from common.model.stack import ProjectOrigin
 from common.model.task import ContainerStatus
@@ -29,6 +29,7 @@ from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart, admit_service_update
 from tests.simulation.cluster import Simulation
 from tests.simulation.shutdowns import edit_node
+from tests.simulation.test_renamed_services import as_deploy_user
 from tests.simulation.worker import Behavior, Fault
 
 VAULT = Vault(bytes(32))
@@ -428,3 +429,21 @@ def test_update_has_not_started_before_the_updater_has_seen_it() -> None:
     committed = view_after_changes(laptop.view, plan_deploy(laptop.view, prepared, VAULT).changes)
     (updated,) = committed.find(Service, "name", "app_web")
     assert not assess_health(committed, updated).started
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"network_mode": "container:other"},
+        {"ipc": "container:other"},
+        {"pid": "container:other"},
+        {"volumes_from": ["container:other"]},
+        {"networks": ["shared"]},
+    ],
+)
+def test_only_admins_can_use_single_machine_keys(keys: dict[str, Any]) -> None:
+    laptop = Laptop()
+    project = {"services": {"web": service(**keys)}, "networks": {"shared": {"external": True}}}
+    with as_deploy_user(), pytest.raises(Forbidden, match=r"is not allowed to (set|use)"):
+        laptop.deploy("shop", project, local_networks=["shared"])
+    assert laptop.deploy("shop", project, local_networks=["shared"]).changed
