@@ -65,6 +65,12 @@ def undeployed_service_is_an_error(check: Check, node: NodeHistory) -> bool:
     return node.command.verb in ("start", "restart") and is_undeployed and check.shoal == 1
 
 
+def wait_ignores_undeployed_service(check: Check, node: NodeHistory) -> bool:
+    command = node.command
+    undeployed = (command.selected | command.dependencies) - node.before.services
+    return command.verb == "start" and "--wait" in command.flags and bool(undeployed) and check.shoal == 0
+
+
 def run_keeps_deployed_dependency(check: Check, node: NodeHistory) -> bool:
     deployed = node.command.dependencies & node.before.services
     return node.is_remote and node.command.verb == "run" and check.service in deployed
@@ -272,6 +278,12 @@ DIFFERENCES = (
         ("exit code",),
         "compose-commands.md",
         "They fail if a named service is not deployed, and `start` also if none is.",
+    ),
+    Difference(
+        wait_ignores_undeployed_service,
+        ("exit code",),
+        "compose-commands.md",
+        "`--wait` ignores other undeployed services.",
     ),
     Difference(
         run_keeps_deployed_dependency,

@@ -47,6 +47,7 @@ DEPLOYS = {
     "up -d -V --force-recreate {service}": 1,
     "up -d --remove-orphans": 3,
     "up -d --force-recreate": 2,
+    "up -d --always-recreate-deps {service}": 2,
 }
 DEVELOPMENT_DEPLOYS = {"up -d -V {service}": 3}
 OTHER_COMMANDS = {
@@ -60,6 +61,13 @@ OTHER_COMMANDS = {
     "stop {service}": 3,
     "start": 2,
     "start {service}": 1,
+    "start --wait": 2,
+    "start --wait {service}": 1,
+    "pull --policy=missing --ignore-pull-failures": 1,  # Compose always pulls `latest`, which has no registry here
+    "pull --include-deps {service}": 1,
+    "config --no-env-resolution --quiet": 1,
+    "logs --index=1 {service}": 1,
+    "volumes --quiet": 1,
     "restart": 1,
     "restart {service}": 1,
     "rm -f": 1,

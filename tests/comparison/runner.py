@@ -29,6 +29,7 @@ ORACLE_FAILURES = {
     "Docker lost a network": "network [0-9a-f]{64} not found",  # Compose removed that of a stopped container
     "Docker lost a namespace": "No such container: [0-9a-f]{64}",  # Compose recreated only its owner
     "Compose left a network half recreated": "is not connected to the network",
+    "Compose is too old for the step": "unknown (flag|docker command):",
 }
 
 
