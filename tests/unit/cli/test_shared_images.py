@@ -20,6 +20,7 @@ NODE: Any = SimpleNamespace(
     registry="r:5000",
     is_only_node=True,
     confines_images=False,
+    is_development=False,
     find_local_node=lambda _: None,
     receives_project_paths=lambda *_: False,
 )
