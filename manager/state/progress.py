@@ -40,9 +40,8 @@ from manager.state.task_counts import permanently_finished_tasks, tasks_in_phase
 from manager.store.base import StoreView
 
 MAX_ERROR_LENGTH = 1000  # characters
-_SCALE_DOWN_WAIT = timedelta(
-    seconds=25
-)  # for draining and the default grace period; a longer stop must not time a deploy out
+# Covers draining and the default grace period. A longer stop must not make a deploy time out.
+_SCALE_DOWN_WAIT = timedelta(seconds=25)
 
 
 def advance_stack(view: StoreView, stack: Stack) -> Stack:
