@@ -28,9 +28,19 @@ def read_scopes() -> dict[str, list[tuple[str, set[str]]]]:
 
 
 class CommandScope:
-    """Holds what one command line is allowed to change. `roles` maps the names of the stack's services to their roles."""
+    """Holds what one command line is allowed to change. `roles` maps the names of the stack's services to their roles.
 
-    def __init__(self, stack: str, arguments: Sequence[str], roles: dict[str, str], file_users: set[str]) -> None:
+    `restarted_with_db` has the roles that depend on the database with `restart: true`.
+    """
+
+    def __init__(
+        self,
+        stack: str,
+        arguments: Sequence[str],
+        roles: dict[str, str],
+        file_users: set[str],
+        restarted_with_db: set[str],
+    ) -> None:
         self._stack = stack
         self._line = " ".join(arguments)
         if "--apply" in arguments:
@@ -45,6 +55,7 @@ class CommandScope:
             "Named": named,
             "Dependencies": set() if "--no-deps" in arguments else dependencies,
             "Dependents": {role for role, needed in _DEPENDENCIES.items() if needed & named},
+            "Dependents with `restart: true`": restarted_with_db if "db" in named else set(),
             "Sharing its files": file_users if named & file_users else set(),
             "Using the volume": {"db", "worker"},
         }

@@ -59,7 +59,12 @@ class StackUser:
     def _scope_of(self, arguments: tuple[str, ...]) -> CommandScope:
         roles = {name: role for names in (self.file.names, self.deployed_names()) for role, name in names.items()}
         file_users = {role for role, service in self.deployed().items() if PATH_VOLUME in json.dumps(service)}
-        return CommandScope(self._stack, arguments, roles, file_users)
+        restarted_with_db = {
+            role
+            for role, service in self.deployed().items()
+            if any(dependency.get("Restart") for dependency in service["Spec"].get("DependsOn") or ())
+        }
+        return CommandScope(self._stack, arguments, roles, file_users, restarted_with_db)
 
     def _expect_deploy(self) -> None:
         """Give up the site only if a broken file leaves no version to return to, or has turned rollbacks off."""
