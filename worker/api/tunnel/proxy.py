@@ -135,7 +135,9 @@ class RemoteContainerProxy:
         cached = self._exec_locations.get(name) or self._last_inspected.pop(name, None)
         if cached is not None and cached.is_valid:
             return cached.location
-        reference = (cached.location.task_id or cached.location.container_id) if cached else name
+        reference = name  # a name such as shop-web-1 may have passed to a newer task
+        if cached and name in self._exec_locations:
+            reference = cached.location.task_id or cached.location.container_id
         response = await self._query_manager(f"{LOCATE_PATH}/{quote(reference, safe='')}", None) if name else None
         if response is not None:
             return msgspec.convert(response, ContainerLocation)

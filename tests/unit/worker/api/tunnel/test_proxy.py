@@ -16,6 +16,7 @@ from common.identity.tls import NodeTlsContexts
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation
 from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
+from worker.api.tunnel import proxy
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
 from worker.api.tunnel.stream import TunnelStream
@@ -124,3 +125,12 @@ async def test_error_names_a_node_that_lacks_the_endpoint(remote_message: str, e
     )
     async with proxy_client(location, raw_response) as client, client.post("/containers/web.1/stop") as response:
         assert (response.status, (await response.json())["message"]) == (404, expected)
+
+
+async def test_inspected_name_is_resolved_again_once_its_location_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(proxy, "CONTAINER_CACHE_TTL", -1.0)
+    replaced = msgspec.structs.replace(CONTAINER_LOCATION, task_id="r" * 25)  # the manager finds only the name
+    async with proxy_client(replaced) as client:
+        for _ in range(2):
+            async with client.get("/containers/web.1/json") as response:
+                assert LOCATION_HINT in (await response.json())["message"]
