@@ -87,9 +87,10 @@ def _read_data(compose: MergedComposeFiles, section: str, name: str) -> bytes:
         return as_str(entry["content"], f"{where}.content").encode()
     if entry.get("environment") is not None:
         variable = as_str(entry["environment"], f"{where}.environment")
-        if variable not in compose.env:
+        value = compose.env.get(variable, compose.variables.included_contents.get(where))
+        if value is None:
             raise ComposeError(where, f"the environment variable {variable} is not set", at=f"{where}.environment")
-        return compose.env[variable].encode()
+        return value.encode()
     if entry.get("file") is None:
         raise ComposeError(where, "file, environment, content or external is required")
     path = as_str(entry["file"], f"{where}.file")

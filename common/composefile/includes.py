@@ -44,6 +44,7 @@ class IncludeResolver:
             file_chain,
         )
         self.env_files: dict[str, dict[str, str]] = {}  # the variables that included projects got from each file
+        self.contents: dict[str, str] = {}  # by "secrets.NAME" or "configs.NAME", what only those files provide
 
     def resolve(self, content: Content) -> Content:
         """Return the document with `extends` and `include` resolved. Raises ComposeError, and any error from reading a file."""
@@ -92,7 +93,18 @@ class IncludeResolver:
             for content in self._read(path, env):
                 merged = merge_compose_maps(merged, resolver.resolve(content))
             self.env_files |= resolver.env_files
+            self.contents |= resolver.contents
+        self._record_contents(merged, env)
         return _rebase_project(merged, os.path.relpath(directory, self._directory))
+
+    def _record_contents(self, project: Content, env: Mapping[str, str]) -> None:
+        """Keep the values out of the document, which is printed and stored."""
+        for section in ("secrets", "configs"):
+            entries = project.get(section)
+            for name, entry in entries.items() if isinstance(entries, dict) else ():
+                variable = entry.get("environment") if isinstance(entry, dict) else None
+                if isinstance(variable, str) and variable in env and variable not in self._env:
+                    self.contents[f"{section}.{name}"] = env[variable]
 
     def _resolve_extends(
         self, name: str, service: Any, services: Content, cache: Content, chain: tuple[str, ...] = ()

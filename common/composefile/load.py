@@ -253,7 +253,7 @@ def load_compose(
         extension=extension if isinstance(extension, dict) else None,
         paths=paths,
         reader=reader,
-        variables=project_variables._replace(included=resolver.env_files),
+        variables=project_variables._replace(included=resolver.env_files, included_contents=resolver.contents),
     )
 
 

@@ -23,6 +23,7 @@ class ProjectVariables(NamedTuple):
     stored: StoredVariables = StoredVariables()
     included: Mapping[str, Mapping[str, str]] = {}  # the contents of the env files of included projects, by path
     recorded_files: Mapping[str, Mapping[str, dict[str, str] | None]] = {}  # see EditableRevision.env_files
+    included_contents: Mapping[str, str] = {}  # see IncludeResolver.contents
 
 
 def read_project_variables(
