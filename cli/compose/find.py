@@ -249,7 +249,7 @@ class ProjectLoader:
             return [*options.files], "--file"
 
         directory = os.path.abspath(options.directory)
-        env_files = options.env_files if "COMPOSE_FILE" in project_variables(self._stored.values) else ()
+        env_files = options.env_files if self._reads_file_list_from_env_files(directory) else ()
         layers = read_project_variables(self._reader, directory, self._stored, self._shell, env_files).layers
         env = layers.merge()
         if not env.get("COMPOSE_FILE"):
@@ -258,6 +258,15 @@ class ProjectLoader:
         if source == "cluster":
             return _find_stored_files(directory, stored_compose_files(layers.stored)), source
         return env["COMPOSE_FILE"].split(env.get("COMPOSE_PATH_SEPARATOR") or os.pathsep), source
+
+    def _reads_file_list_from_env_files(self, directory: str) -> bool:
+        """Unlike in Compose, COMPOSE_FILE in an --env-file does not replace the checkout's own files, which scripts rely on."""
+        if "COMPOSE_FILE" in project_variables(self._stored.values):
+            return True
+        if not self._options.env_files or _find_directory_with(directory, BASE_FILE_NAMES):
+            return False
+        layers = read_project_variables(self._reader, directory, self._stored, self._shell).layers
+        return not layers.merge().get("COMPOSE_FILE")
 
 
 def load_compose_project(options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> ComposeProject:

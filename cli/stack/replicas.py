@@ -9,6 +9,9 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.names.containers import running_tasks
 from cli.names.services import Service, compose_service_name
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import SERVICE_KEY_LABEL
+from common.one_off import ONE_OFF_LABEL
 
 Task = dict[str, Any]
 
@@ -40,6 +43,14 @@ def find_replica_tasks(client: DaemonClient, service: Service, index: int, *, in
         subject = f"replica {index} of service {name}" if index else f"service {name}"
         raise CliError(f"{subject} is not running: run `shoal service ps {service['Spec']['Name']}` to see why")
     return tasks
+
+
+def find_one_off_tasks(client: DaemonClient, stack: str, key: str) -> list[Task]:
+    """Return the running tasks that `shoal compose run` has started for the service with this key."""
+    labels = [f"{STACK_LABEL}={stack}", f"{SERVICE_KEY_LABEL}={key}", ONE_OFF_LABEL]
+    jobs = client.get("/services", filters={"label": labels})
+    tasks = [task for job in jobs for task in client.get("/tasks", filters={"service": [job["ID"]]})]
+    return [task for task in tasks if task["Status"]["State"] == "running"]
 
 
 def has_container(task: Task) -> bool:

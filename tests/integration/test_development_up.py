@@ -101,6 +101,7 @@ def test_abort_on_failure_ignores_a_success_and_prints_the_last_burst(laptop: La
     with laptop.terminal("abort", "up", "--abort-on-container-failure", "--no-log-prefix") as up:
         output, errors = up.communicate(timeout=180)
     assert (up.returncode, output.split()) == (7, [*map(str, range(1, 20001))]), errors
+    assert "service tests exited with code 7" in errors
     assert "abort/db" not in laptop.running()
 
 
@@ -152,3 +153,51 @@ def test_attached_up_exits_once_the_reader_of_its_output_has_exited(laptop: Lapt
         assert "Traceback" not in up.stderr.read()
     assert "piped/web" in laptop.running()
     laptop.run("piped", "down")
+
+
+def test_detached_one_off_waits_for_input_takes_exec_and_outlives_stop(laptop: Laptop) -> None:
+    laptop.check_out("debug", {"web": service("sleep 999", environment={"MODE": "service"})})
+    laptop.write("debug/.env", "MODE=project")
+    laptop.run("debug", "run", "-d", "-e", "MODE", "web", "cat")
+    assert not laptop.succeeds("debug", "exec", "--index", "1", "web", "true")
+
+    laptop.run("debug", "up", "-d")
+    assert laptop.run("debug", "exec", "web", "sh", "-c", "echo $MODE") == "service"
+    laptop.run("debug", "stop")
+    assert laptop.run("debug", "exec", "web", "sh", "-c", "echo $MODE") == "project"
+
+
+def test_no_recreate_scales_without_replacing_a_replica(laptop: Laptop) -> None:
+    laptop.check_out("scaled", {"web": service("sleep 999")})
+    laptop.run("scaled", "--dry-run", "up", "-d")
+    assert not laptop.run("scaled", "ps", "-aq")
+
+    laptop.run("scaled", "up", "-d")
+    first = laptop.run("scaled", "ps", "-q")
+    laptop.check_out("scaled", {"web": service("sleep 998")})
+    laptop.run("scaled", "up", "-d", "--no-recreate", "--scale", "web=2")
+    containers = laptop.run("scaled", "ps", "-q").split()
+    assert len(containers) == 2
+    assert first in containers
+
+
+def test_exit_code_from_reports_the_signal_after_another_service_fails(laptop: Laptop) -> None:
+    laptop.check_out("aborted", {"tests": service("sleep 999"), "db": service("exit 3", depends_on=["tests"])})
+    with laptop.terminal("aborted", "up", "--exit-code-from", "tests") as up:
+        errors = up.communicate(timeout=180)[1]
+    assert up.returncode == 128 + signal.SIGKILL, errors
+    assert "service db failed before tests exited" in errors
+
+
+def test_wait_can_remove_the_project(laptop: Laptop) -> None:
+    laptop.check_out("awaited", {"tests": service("true"), "db": service("sleep 999")})
+    laptop.run("awaited", "up", "-d")
+    laptop.run("awaited", "wait", "--down-project", "tests")
+    assert not laptop.run("awaited", "ps", "-aq")
+
+
+def test_build_without_a_terminal_shows_its_output(laptop: Laptop) -> None:
+    laptop.write("piped/Dockerfile", "FROM busybox\nRUN echo step-$((40 + 2))\n")
+    laptop.check_out("piped", {"web": {"build": "."}})
+    with laptop.terminal("piped", "build") as build:
+        assert "step-42" in build.communicate(timeout=180)[1]

@@ -81,6 +81,8 @@ def images(session: CliSession, form: str, quiet: bool, names: tuple[str, ...]) 
     rows = []
     for container in containers:
         repository, tag = split_image_reference(container["Image"].partition("@")[0])
+        if container["Image"] == container["ImageID"]:  # its name was removed, or now refers to another image
+            repository, tag = "<none>", "<none>"
         name = container["Names"][0].removeprefix("/")
         rows.append(
             {"ContainerName": name, "Repository": repository, "Tag": tag or "latest", "ID": container["ImageID"]}
