@@ -12,6 +12,7 @@ from common.compose.values import as_bool, as_str, as_str_list, parse_each
 REBUILD, RESTART, SYNC, SYNC_RESTART, SYNC_EXEC = "rebuild", "restart", "sync", "sync+restart", "sync+exec"
 _ACTIONS = (REBUILD, RESTART, SYNC, SYNC_RESTART, SYNC_EXEC)
 _KEYS = ("action", "exec", "ignore", "include", "initial_sync", "path", "target")
+_FORMER_INITIAL_SYNC = "x-initialSync"  # Compose still accepts it
 
 
 class DevelopWatchRule(NamedTuple):
@@ -44,7 +45,7 @@ def _parse_watch_rule(value: Any, where: str) -> DevelopWatchRule:
         as_str(entry.get("target"), f"{where}.target"),
         tuple(as_str_list(entry.get("ignore"), f"{where}.ignore")),
         tuple(as_str_list(entry.get("include"), f"{where}.include")),
-        as_bool(entry.get("initial_sync"), f"{where}.initial_sync"),
+        as_bool(entry.get("initial_sync", entry.get(_FORMER_INITIAL_SYNC)), f"{where}.initial_sync"),
         parse_lifecycle_hook(entry["exec"], f"{where}.exec") if entry.get("exec") else {},
     )
     if not rule.path:

@@ -353,3 +353,9 @@ def test_sync_targets_are_selected_by_task_state(states: list[str], expected: li
     targets = [*find_file_sync_targets("shop", reversed(tasks))]
     assert [target.state for target in targets] == expected
     assert {target.location for target in targets} <= {TaskLocation("web", "1", "n")}
+
+
+def test_former_name_of_initial_sync_applies(tmp_path: Path) -> None:
+    entry = "{action: sync, path: src, target: /src, x-initialSync: true}"
+    (rule,) = rules(tmp_path, f"web: {{image: app, develop: {{watch: [{entry}]}}}}")
+    assert rule.trigger.initial_sync
