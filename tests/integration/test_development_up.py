@@ -201,3 +201,17 @@ def test_build_without_a_terminal_shows_its_output(laptop: Laptop) -> None:
     laptop.check_out("piped", {"web": {"build": "."}})
     with laptop.terminal("piped", "build") as build:
         assert "step-42" in build.communicate(timeout=180)[1]
+
+
+def test_detached_one_off_is_removed_after_its_exit_only_with_rm(laptop: Laptop) -> None:
+    laptop.check_out("removed", {"web": service("true")})
+    kept = laptop.run("removed", "run", "-d", "web")
+    with laptop.terminal("removed", "run", "-d", "--rm", "web") as run:
+        removed, errors = run.communicate(timeout=180)
+    assert removed.startswith("removed_web-run-"), errors
+    assert "label" not in errors
+
+    def list_jobs() -> list[str]:
+        return laptop.engine.docker("service", "ls", "--filter", "name=removed_", "--format", "{{.Name}}").split()
+
+    until(lambda: list_jobs() == [kept], "only the job without --rm remains", every=0.5)

@@ -39,7 +39,7 @@ from common.compose.values import as_key_value_map, as_labels
 from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.env_files import resolve_environment
 from common.notation.pairs import collect_environment
-from common.one_off import COPIES_FILES_LABEL
+from common.one_off import COPIES_FILES_LABEL, REMOVES_ON_EXIT_LABEL
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
@@ -59,6 +59,7 @@ class _OneOffFlags(NamedTuple):
     no_deps: bool
     publish: Sequence[str]
     pull: str | None
+    rm: bool
     service_ports: bool
     use_aliases: bool
     user: str | None
@@ -90,7 +91,7 @@ class _OneOffFlags(NamedTuple):
 @click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy for this command")
 @click.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
 @click.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: `shoal up` removes orphans")
-@click.option("--rm", is_flag=True, help="Accepted for compatibility: the container is always removed")
+@click.option("--rm", is_flag=True, help="With --detach on a development node, remove the container when it exits")
 @click.option("-P", "--service-ports", is_flag=True, help="Publish the service's ports")
 @terminal_options
 @click.option("--use-aliases", is_flag=True, help="Also respond to the service's names on its networks")
@@ -184,10 +185,13 @@ def _with_overrides(
         if flags.entrypoint is not None:
             service["entrypoint"] = shlex.split(flags.entrypoint)
             service.pop("command", None)
+    labels = [*flags.label]
+    if flags.rm and flags.detach and node.is_development:  # on other nodes, scripts read the logs afterward
+        labels.append(f"{REMOVES_ON_EXIT_LABEL}=true")
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         for key, parse, values in (
             ("environment", as_key_value_map, variables),
-            ("labels", as_labels, flags.label),
+            ("labels", as_labels, labels),
         ):
             if values:
                 service[key] = {**parse(service.get(key), f"{where}.{key}"), **parse([*values], f"{where}.{key}")}
