@@ -95,4 +95,6 @@ def _walk(info: Any, path: tuple[Step, ...], name: str, limit_name: str) -> Iter
             is_map = isinstance(info, inspect.DictType)
             path = (*path, Step(name, is_map=is_map))
             yield path, limit_name
+            if name == "ContainerSpec.local_networks":
+                return  # a cluster rejects it, so its entries are exercised in TaskSpec.networks
             yield from _walk(info.value_type if is_map else info.item_type, path, f"{name}[]", limit_name)

@@ -193,6 +193,7 @@ _LOWER_LIMITS = {
 REJECTED = {
     *("Mount.cluster_options", "ConfigReference.runtime", "TaskSpec.plugin_spec", "WebRoute.errors"),
     *("NetworkSpec.options", "Driver.options", "NetworkSpec.config_from", "WebSettingsRequest.dns_settings"),
+    *("ContainerSpec.local_networks", "ContainerSpec.volumes_from"),
 }
 
 
@@ -205,6 +206,8 @@ def _list_scenario(found: RequestList) -> Scenario:
         return Scenario(found.name, MAX_VARIABLES, _stored_variables, _deploy_with_variables)
     if kind.__name__ == "ContainerCreateRequest":
         base, send = {"Cmd": ["true"]}, partial(_validate_container, kind=kind)
+    elif found.name == "Deployment.checked_revisions":  # they are stale after one deploy
+        base, send = _ENDPOINTS["Deployment"][0], _post(f"{CLUSTER_API}/stacks/shop")
     elif kind.__name__ in _PARSED_ONLY:
         base, send = {}, partial(_parse, kind=kind)
     else:
