@@ -83,7 +83,8 @@ class BuildSteps:
         file.write_text(json.dumps({"services": images}))
         result = user.shoal("compose", "-f", "compose.yaml", "-f", file.name, "push")
         file.unlink()
-        require(result.output.count("published sha256") == len(images), "foreign-build-is-ignored", result.output)
+        expected = len(images) if user.file.build == "yes" else 0
+        require(result.output.count("published sha256") == expected, "foreign-build-is-ignored", result.output)
         return result
 
     def _build_branch(self) -> None:
