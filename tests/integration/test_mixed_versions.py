@@ -165,7 +165,7 @@ def test_remote_watch_warns_about_the_mounts_that_an_old_node_cannot_restore() -
             lab.cluster.until(lambda: read_output().count("1 file synced") == 2, "the mounted file is synced")
             assert "cannot restore the mount at /data" in read_output()
 
-        assert run_in_task(node, "watched_web", "cat", "/data/page", "/app/code").split() == ["draft", "draft"]
+        assert run_in_task(node, "watched_web", "cat", "/data/page", "/app/code") == "draftdraft"
 
 
 def test_network_doctor_finds_no_difference_between_versions(lab: VersionedLab) -> None:
