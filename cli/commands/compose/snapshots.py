@@ -12,6 +12,7 @@ from cli.commands.container.export import output_option
 from cli.flags.command import ShoalCommand
 from cli.names.arguments import name_argument
 from cli.session import CliSession
+from cli.stack.current import announce_remote_project
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE [REPOSITORY[:TAG]]", examples=["shoal compose commit web web:debug"])
@@ -21,6 +22,7 @@ from cli.session import CliSession
 @click.argument("reference", required=False, default="")
 @click.pass_obj
 def commit(session: CliSession, /, service: str, index: int, **options: object) -> None:
+    announce_remote_project(session)
     container = find_containers(session, service, index, include_exited=True)[0]
     click.get_current_context().invoke(commit_container, name=container, **options)
 
