@@ -20,8 +20,8 @@ def read_birth_time(path: Path) -> int | None:
     status = os.stat(path)
     if sys.platform == "win32":
         return int(getattr(status, "st_birthtime_ns", status.st_ctime_ns))
-    if sys.platform == "darwin":
-        return int(status.st_birthtime * 1e9)
+    if born_at := getattr(status, "st_birthtime", None):  # macOS and the BSDs
+        return int(born_at * 1e9)
 
     statx = getattr(ctypes.CDLL(None), "statx", None)
     result = ctypes.create_string_buffer(_STATX_SIZE)
