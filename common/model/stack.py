@@ -190,7 +190,7 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
 
     `spec_version` is the version that the revision deploys. `stable_version` is the last one that has worked for its monitor period, or 0.
     `has_completed` means that this version has run to completion before, whatever becomes of a rerun.
-    `was_ready` means that a superseded version was working, and only its monitor period had not passed.
+    `was_ready` means that the definition was working before it was superseded in its monitor period, or before it was deployed again.
     `kept_values` means that the service was rolled back to an earlier definition, but with this revision's rotated values.
     """
 

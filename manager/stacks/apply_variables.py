@@ -146,7 +146,7 @@ def _check_definitions_recorded(stack: Stack, services: Collection[Service]) -> 
     """Raise CheckoutRequired if a service's only definition is one that was rolled back, as after a failed rename."""
     for service in services:
         progress = progress_in_revision(find_running_revision(stack, service), service)
-        if progress and progress.state == ROLLED_BACK:
+        if progress and progress.state == ROLLED_BACK and not progress.was_ready:
             raise CheckoutRequired(
                 f"service {service.spec.name} was rolled back to a version that no revision has under this name"
             )

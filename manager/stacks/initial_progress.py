@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name
 from common.model import Service, Stack
-from common.model.stack import REACHED_STATES, SKIPPED, ServiceProgress
+from common.model.stack import DEPLOYING, REACHED_STATES, SKIPPED, ServiceProgress
 from manager.stacks.plan import DeployPlanStep
 from manager.state.progress import close_progress, with_progress
 from manager.state.progress_lookup import find_running_revision, is_migration, progress_in_revision
@@ -38,9 +38,19 @@ def start_progress(
     for key in revised.current_revision.project.get("services", {}):
         for service in planned.find(Service, "name", cluster_service_name(revised.spec.name, key)):
             record = _initial_record(before, service, service_steps.get(service.spec.name))
+            if record.state == DEPLOYING and _repeats_reached_definition(before, revised, service):
+                record = replace(record, was_ready=True)
             progress[key] = replace(record, state=SKIPPED) if key in skipped and service.stopped else record
     current = with_progress(revised, revised.current_revision, progress)
     return replace(revised, revisions=[*revised.revisions[:-1], current])
+
+
+def _repeats_reached_definition(before: Stack, revised: Stack, service: Service) -> bool:
+    """Return whether the deploy adds no revision, and the service already runs its definition, apart from direct updates."""
+    progress = progress_in_revision(before.current_revision, service)
+    if progress is None or revised.current_revision.number != before.current_revision.number:
+        return False
+    return progress.state in REACHED_STATES and find_running_revision(before, service) is before.current_revision
 
 
 def _initial_record(before: Stack, service: Service, step: DeployPlanStep | None) -> ServiceProgress:

@@ -56,6 +56,7 @@ SEQUENCES = {
         f"edit uploads path; edit canary yes; edit replicas 2; up; {NEXT}; detach; wait 35; service-rollback web"
     ),
     "rollback after a direct update": f"up; {NEXT}; undo-update web",
+    "variables after the return to a direct update": "up; undo-update web; service-rollback web; variable apply 19",
     "service rollback to Swarm's rules": "edit uploads web; edit migrate none; stack-deploy; service-rollback web; up",
     "update_config with only a delay": "edit rollout delay; up; edit fault web-crash; up",
     "read-only host path": (
