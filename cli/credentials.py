@@ -21,28 +21,21 @@ RegistryAuth = dict[str, str]
 T = TypeVar("T")
 
 
-def read_docker_config(environment: Mapping[str, str] = os.environ) -> dict[str, Any]:
-    """Return Docker's config file, or {} if there is none. Raises CliError."""
-    path = _docker_config_path(environment)
-    try:
-        config: dict[str, Any] = json.loads(read_text(path) or "{}")
-    except FileNotFoundError:
-        return {}
-    except (OSError, ValueError) as error:
-        raise CliError(f"cannot read {path}: {error}") from None
-    return config
-
-
-def _docker_config_path(environment: Mapping[str, str]) -> str:
-    return os.path.join(docker_config_dir(environment), "config.json")
-
-
 class CredentialStore:
     """Reads and writes the credentials in Docker's config file. Each instance loads the file once."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
-        self._path = _docker_config_path(environment)
-        self._config = read_docker_config(environment)
+        self._path = os.path.join(docker_config_dir(environment), "config.json")
+        self._config = self._read_config()
+
+    def _read_config(self) -> dict[str, Any]:
+        try:
+            config: dict[str, Any] = json.loads(read_text(self._path) or "{}")
+        except FileNotFoundError:
+            return {}
+        except (OSError, ValueError) as error:
+            raise CliError(f"cannot read {self._path}: {error}") from None
+        return config
 
     def get(self, server: str) -> RegistryAuth:
         """Return the credentials for a registry, or {} if none are stored."""

@@ -7,4 +7,3 @@ is lost, and stops when that client disconnects. A DETACHED one runs like any jo
 ONE_OFF_LABEL = "shoal.one-off"
 ATTACHED, DETACHED = "attached", "detached"
 COPIES_FILES_LABEL = "shoal.one-off.copies-files"  # on a container whose client downloads files after it has exited
-REMOVES_ON_EXIT_LABEL = "shoal.one-off.removes-on-exit"  # on a DETACHED container that is not kept for its logs

@@ -74,7 +74,7 @@ def request_start(client: DaemonClient, services: list[Service], *, run_skipped:
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service], timeout: int = 0) -> None:
-    services = without_one_offs(services)
+    services = _without_one_offs(services)
     wait_until_started(client, request_start(client, services, run_skipped=len(services) == 1), timeout)
 
 
@@ -143,7 +143,7 @@ def restart_services_in_order(
     dependents: bool = True,
 ) -> None:
     """Restart containers in place, one at a time, waiting for each to become healthy. Exited tasks run again."""
-    services = without_one_offs(services)
+    services = _without_one_offs(services)
     for service in sort_by_dependencies(_with_restart_dependents(client, services) if dependents else services):
         tasks = running_tasks(client, service)
         for task in tasks:
@@ -157,7 +157,7 @@ def restart_services_in_order(
             wait_until_started(client, request_start(client, [service], run_skipped=services == [service]))
 
 
-def without_one_offs(services: Iterable[Service]) -> list[Service]:
+def _without_one_offs(services: Iterable[Service]) -> list[Service]:
     """Omit the jobs of `shoal compose run`, whose commands must not run twice."""
     return [service for service in services if ONE_OFF_LABEL not in (service["Spec"].get("Labels") or {})]
 

@@ -99,10 +99,6 @@ class StatusLines(TerminalStatusArea):
         self._name_width = max(map(len, self._statuses), default=0)
         self._use_color = should_use_color(sys.stderr)
 
-    def show_builds_unless_live(self) -> None:
-        """Print the output of builds if the lines cannot show their current step."""
-        self.is_plain = not (self.live or self._hide_status)
-
     def record_build_event(self, event: dict[str, Any]) -> None:
         """Receive each event of an image build. Only a deploy that keeps a log needs them."""
 

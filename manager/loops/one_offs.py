@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 
 from common.model import Service, Task
-from common.one_off import ATTACHED, COPIES_FILES_LABEL, ONE_OFF_LABEL, REMOVES_ON_EXIT_LABEL
+from common.one_off import ATTACHED, COPIES_FILES_LABEL, ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.reaper import service_removal_changes
 from manager.state.slots import task_lifecycle_changed
@@ -14,7 +14,6 @@ from manager.store.base import Change, ObjectChange, StoreView
 
 ATTACHED_RETENTION = timedelta(seconds=10)  # lets a client read why its task failed
 DETACHED_RETENTION = timedelta(hours=1)  # lets a user read the logs
-REMOVAL_DELAY = timedelta(seconds=5)  # lets a detached client see that its task has started
 DOWNLOAD_RETENTION = timedelta(days=1)  # lets a client download the command's files, or a user after a failure
 SCHEDULING_TIMEOUT = timedelta(hours=1)
 
@@ -61,6 +60,4 @@ def _retention(service: Service) -> timedelta:
     container = service.spec.task_template.container_spec
     if container and COPIES_FILES_LABEL in container.labels:
         return DOWNLOAD_RETENTION
-    if container and REMOVES_ON_EXIT_LABEL in container.labels:
-        return REMOVAL_DELAY
     return ATTACHED_RETENTION if service.spec.labels[ONE_OFF_LABEL] == ATTACHED else DETACHED_RETENTION

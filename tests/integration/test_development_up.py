@@ -155,63 +155,11 @@ def test_attached_up_exits_once_the_reader_of_its_output_has_exited(laptop: Lapt
     laptop.run("piped", "down")
 
 
-def test_detached_one_off_waits_for_input_takes_exec_and_outlives_stop(laptop: Laptop) -> None:
+def test_exec_uses_a_one_off_command_only_if_no_replica_runs(laptop: Laptop) -> None:
     laptop.check_out("debug", {"web": service("sleep 999", environment={"MODE": "service"})})
-    laptop.write("debug/.env", "MODE=project")
-    laptop.run("debug", "run", "-d", "-e", "MODE", "web", "cat")
+    laptop.run("debug", "run", "-d", "-e", "MODE=one-off", "web")
+    assert laptop.run("debug", "exec", "web", "sh", "-c", "echo $MODE") == "one-off"
     assert not laptop.succeeds("debug", "exec", "--index", "1", "web", "true")
 
     laptop.run("debug", "up", "-d")
     assert laptop.run("debug", "exec", "web", "sh", "-c", "echo $MODE") == "service"
-    laptop.run("debug", "stop")
-    assert laptop.run("debug", "exec", "web", "sh", "-c", "echo $MODE") == "project"
-
-
-def test_no_recreate_scales_without_replacing_a_replica(laptop: Laptop) -> None:
-    laptop.check_out("scaled", {"web": service("sleep 999")})
-    laptop.run("scaled", "--dry-run", "up", "-d")
-    assert not laptop.run("scaled", "ps", "-aq")
-
-    laptop.run("scaled", "up", "-d")
-    first = laptop.run("scaled", "ps", "-q")
-    laptop.check_out("scaled", {"web": service("sleep 998")})
-    laptop.run("scaled", "up", "-d", "--no-recreate", "--scale", "web=2")
-    containers = laptop.run("scaled", "ps", "-q").split()
-    assert len(containers) == 2
-    assert first in containers
-
-
-def test_exit_code_from_reports_the_signal_after_another_service_fails(laptop: Laptop) -> None:
-    laptop.check_out("aborted", {"tests": service("sleep 999"), "db": service("exit 3", depends_on=["tests"])})
-    with laptop.terminal("aborted", "up", "--exit-code-from", "tests") as up:
-        errors = up.communicate(timeout=180)[1]
-    assert up.returncode == 128 + signal.SIGKILL, errors
-    assert "service db failed before tests exited" in errors
-
-
-def test_wait_can_remove_the_project(laptop: Laptop) -> None:
-    laptop.check_out("awaited", {"tests": service("true"), "db": service("sleep 999")})
-    laptop.run("awaited", "up", "-d")
-    laptop.run("awaited", "wait", "--down-project", "tests")
-    assert not laptop.run("awaited", "ps", "-aq")
-
-
-def test_build_without_a_terminal_shows_its_output(laptop: Laptop) -> None:
-    laptop.write("piped/Dockerfile", "FROM busybox\nRUN echo step-$((40 + 2))\n")
-    laptop.check_out("piped", {"web": {"build": "."}})
-    with laptop.terminal("piped", "build") as build:
-        assert "step-42" in build.communicate(timeout=180)[1]
-
-
-def test_detached_one_off_is_removed_after_its_exit_only_with_rm(laptop: Laptop) -> None:
-    laptop.check_out("removed", {"web": service("true")})
-    kept = laptop.run("removed", "run", "-d", "web")
-    with laptop.terminal("removed", "run", "-d", "--rm", "web") as run:
-        removed, errors = run.communicate(timeout=180)
-    assert removed.startswith("removed_web-run-"), errors
-    assert "label" not in errors
-
-    def list_jobs() -> list[str]:
-        return laptop.engine.docker("service", "ls", "--filter", "name=removed_", "--format", "{{.Name}}").split()
-
-    until(lambda: list_jobs() == [kept], "only the job without --rm remains", every=0.5)

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 import click
 
 from cli.api.errors import ApiError, CliError, ConnectError, SilentExit
-from cli.api.node_info import is_development_node
 from cli.commands.container.attach import attach_options, attach_to_container
 from cli.commands.container.cp import copy_files, copy_options
 from cli.commands.container.exec import ExecFlags, create_exec, exec_options, exec_request_body, start_exec
@@ -21,7 +20,6 @@ from cli.commands.container.ls import (
     raw_container_fields,
 )
 from cli.copy.paths import parse_copy_path
-from cli.credentials import read_docker_config
 from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
@@ -89,8 +87,6 @@ def ps(
         for name in dict.fromkeys(container["Service"] for container in containers):
             print(name)
         return
-    if not (form or quiet):
-        form = _find_default_format(session)
     trunc = not (no_trunc or quiet)
     visible = [*_PS_COLUMNS, *(["Node"] if len({container.get("Node") for container in containers}) > 1 else [])]
     columns = _container_columns(trunc, digests=bool(form))
@@ -104,15 +100,6 @@ def ps(
         minor=MINOR_CONTAINER_COLUMNS,
         raw=raw_container_fields,
     )
-
-
-def _find_default_format(session: CliSession) -> str:
-    """Return Docker's psFormat on a development node. Scripts parse the default table of the others."""
-    try:
-        form = str(read_docker_config().get("psFormat") or "")
-    except CliError:  # `sudo docker login` leaves an unreadable file
-        return ""
-    return form if form and is_development_node(session.client.get("/info")) else ""
 
 
 def list_project_containers(
@@ -197,7 +184,7 @@ def execute(session: CliSession, /, service: str, index: int, **_: object) -> No
 def _find_exec_container(session: CliSession, name: str, index: int) -> str:
     """Return a replica's container or, if none runs, that of a one-off command. Raises CliError if there is neither."""
     try:
-        return find_containers(session, name, index)[0]
+        return _find_containers(session, name, index)[0]
     except (ApiError, ConnectError):
         raise
     except CliError:
@@ -213,7 +200,7 @@ def _find_exec_container(session: CliSession, name: str, index: int) -> str:
 @click.pass_obj
 def attach(session: CliSession, detach_keys: str, no_stdin: bool, sig_proxy: bool, index: int, service: str) -> None:
     """To type into a debugger, set `stdin_open: true` and `tty: true` on the service."""
-    container = find_containers(session, service, index)[0]
+    container = _find_containers(session, service, index)[0]
     code = attach_to_container(session.client, container, detach_keys, no_stdin=no_stdin, sig_proxy=sig_proxy)
     raise SilentExit(code)
 
@@ -234,7 +221,7 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
         raise click.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
     if dest.container:
         announce_remote_project(session)
-    containers = find_containers(session, src.container or dest.container, index, include_exited=True)
+    containers = _find_containers(session, src.container or dest.container, index, include_exited=True)
     if src.container:
         copy_files(session.client, src._replace(container=containers[0]), dest, owners=archive, follow=follow_link)
         return
@@ -244,7 +231,7 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
         copy_files(session.client, src, dest._replace(container=container), owners=archive, follow=follow_link)
 
 
-def find_containers(session: CliSession, name: str, index: int, *, include_exited: bool = False) -> list[str]:
+def _find_containers(session: CliSession, name: str, index: int, *, include_exited: bool = False) -> list[str]:
     """Return the IDs of a service's containers, or only that of replica `index`. Raises CliError if there are none."""
     (service,) = find_project_services(session, [name])
     return [*map(task_container_id, find_replica_tasks(session.client, service, index, include_exited=include_exited))]

@@ -118,10 +118,7 @@ def build_services(
 
     node = DeployTargetNode(session.client)
     inputs = BuildInputs(overridden, plan_builds(overridden))
-    lines = StatusLines(project.only or services, quiet=quiet)
-    if node.is_development:  # the log of a pipeline must not gain what a step prints
-        lines.show_builds_unless_live()
-    built = build_project_images(node, overridden, lines, inputs)
+    built = build_project_images(node, overridden, StatusLines(project.only or services, quiet=quiet), inputs)
     if not built:
         echo("WARNING: nothing to build: no selected service has a build section", err=True)
         return {}
@@ -182,28 +179,16 @@ def pull_services(
     """Pull the selected services' images, except those that the project builds or that `pull_policy` excludes."""
     services, shared = project.compose["services"], find_image_building_services(project)
     selected = (services[name] for name in project.only or services if name not in shared)
+    images = (s.get("image") for s in selected if not s.get("build") and (policy or s.get("pull_policy")) != "never")
     node = DeployTargetNode(session.client)
-    images = (str(service["image"]) for service in selected if _should_pull(node, service, policy))
-    for image in dict.fromkeys(images):
+    for image in dict.fromkeys(map(str, filter(None, images))):
         repository, tag = split_image_reference(image)
+        is_latest = tag in ("", "latest")  # Compose pulls it even if it is present
+        if policy == "missing" and not is_latest and has_local_image(node, image):
+            continue
         try:
             pull_image(session.client, repository, tag or "latest", quiet=quiet)
         except ApiError as error:
             if not ignore_failures:
                 raise
             echo(f"WARNING: cannot pull {image}: {error.reason}", err=True)
-
-
-def _should_pull(node: DeployTargetNode, service: Mapping[str, Any], override: str | None) -> bool:
-    """Only a development node follows a `missing` in the file, because scripts pull to update the others."""
-    image = str(service.get("image") or "")
-    policy = override or service.get("pull_policy")
-    if not image or service.get("build") or policy == "never":
-        return False
-    if policy not in ("missing", "if_not_present"):
-        return True
-
-    is_latest = split_image_reference(image)[1] in ("", "latest")
-    if not override and (is_latest or not node.is_development):
-        return True
-    return not has_local_image(node, image)

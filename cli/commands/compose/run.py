@@ -39,7 +39,7 @@ from common.compose.values import as_key_value_map, as_labels
 from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.env_files import resolve_environment
 from common.notation.pairs import collect_environment
-from common.one_off import COPIES_FILES_LABEL, REMOVES_ON_EXIT_LABEL
+from common.one_off import COPIES_FILES_LABEL
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
@@ -59,7 +59,6 @@ class _OneOffFlags(NamedTuple):
     no_deps: bool
     publish: Sequence[str]
     pull: str | None
-    rm: bool
     service_ports: bool
     use_aliases: bool
     user: str | None
@@ -91,7 +90,7 @@ class _OneOffFlags(NamedTuple):
 @click.option("--pull", type=click.Choice(PULL_POLICIES), help="Override the pull_policy for this command")
 @click.option("--quiet-pull", is_flag=True, help="Accepted for compatibility: nodes pull silently")
 @click.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: `shoal up` removes orphans")
-@click.option("--rm", is_flag=True, help="With --detach on a development node, remove the container when it exits")
+@click.option("--rm", is_flag=True, help="Accepted for compatibility: the container is always removed")
 @click.option("-P", "--service-ports", is_flag=True, help="Publish the service's ports")
 @terminal_options
 @click.option("--use-aliases", is_flag=True, help="Also respond to the service's names on its networks")
@@ -118,16 +117,16 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     flags = read_options(_OneOffFlags, params)
     if flags.publish and flags.service_ports:
         raise click.UsageError("--publish and --service-ports are mutually exclusive")
-    tty = should_allocate_tty(read_options(TerminalFlags, params))
+    streams = AttachOptions(
+        flags.interactive and not flags.detach, should_allocate_tty(read_options(TerminalFlags, params))
+    )
     project, node = load_current_project(session, [name]), DeployTargetNode(session.client)
     announce_remote_target(session, "Stack", project.name)
-    keeps_input_open = not flags.detach or node.is_development  # on other nodes, a detached job must not wait for input
-    streams = AttachOptions(flags.interactive and keeps_input_open, tty)
     [name] = project.options.services
     project = project._replace(keeps_deployed_files=True)
     if flags.container_name:
         _check_name_is_free(session.client, flags.container_name)
-    one_off = _with_overrides(node, project, name, flags, streams)
+    one_off = _with_overrides(project, name, flags, streams)
     if flags.pull:  # not for the dependencies, which a different policy would restart
         one_off = override_pull_policy(one_off, _effective_pull_policy(node, flags.pull))
     one_off, copied_paths = _resolve_volume_options(node, one_off, name, flags.volume)
@@ -174,24 +173,19 @@ def _check_name_is_free(client: DaemonClient, name: str) -> None:
         raise CliError(f'the container name "{name}" is already in use: remove that container or choose another name')
 
 
-def _with_overrides(
-    node: DeployTargetNode, project: ComposeProject, name: str, flags: _OneOffFlags, streams: AttachOptions
-) -> ComposeProject:
+def _with_overrides(project: ComposeProject, name: str, flags: _OneOffFlags, streams: AttachOptions) -> ComposeProject:
     """Return the project with only service `name` selected, and the command line applied to it."""
     service, where = dict(project.compose["services"][name]), f"services.{name}"
-    available = _find_passable_variables(node, project, name) if flags.env or flags.env_from_file else {}
+    available = _find_passable_variables(project, name) if flags.env or flags.env_from_file else {}
     with as_usage_error():
         variables = collect_environment(flags.env_from_file, flags.env, available)
         if flags.entrypoint is not None:
             service["entrypoint"] = shlex.split(flags.entrypoint)
             service.pop("command", None)
-    labels = [*flags.label]
-    if flags.rm and flags.detach and node.is_development:  # on other nodes, scripts read the logs afterward
-        labels.append(f"{REMOVES_ON_EXIT_LABEL}=true")
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         for key, parse, values in (
             ("environment", as_key_value_map, variables),
-            ("labels", as_labels, labels),
+            ("labels", as_labels, flags.label),
         ):
             if values:
                 service[key] = {**parse(service.get(key), f"{where}.{key}"), **parse([*values], f"{where}.{key}")}
@@ -209,10 +203,8 @@ def _with_overrides(
     return project._replace(compose=compose, only=[name])
 
 
-def _find_passable_variables(node: DeployTargetNode, project: ComposeProject, name: str) -> dict[str, str]:
-    """Return the values for `-e NAME`. On a server, only the shell replaces one of the service's own, which scripts rely on."""
-    if node.is_development:
-        return {**project.compose.env}
+def _find_passable_variables(project: ComposeProject, name: str) -> dict[str, str]:
+    """Return the values for `-e NAME`. Unlike in Compose, only the shell replaces one of the service's own, which scripts rely on."""
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         own = resolve_environment(name, project.compose)
     return {key: value for key, value in project.compose.env.items() if key not in own} | {**os.environ}

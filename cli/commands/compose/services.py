@@ -14,13 +14,7 @@ from cli.commands.stack.logs import is_search, print_service_logs
 from cli.flags.command import ShoalCommand
 from cli.flags.logs import log_options
 from cli.flags.shared import stop_timeout_option
-from cli.names.actions import (
-    request_start,
-    restart_services_in_order,
-    start_services_and_wait,
-    stop_services_and_wait,
-    without_one_offs,
-)
+from cli.names.actions import request_start, restart_services_in_order, start_services_and_wait, stop_services_and_wait
 from cli.names.arguments import names_argument
 from cli.names.dependencies import find_dependencies
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
@@ -78,13 +72,8 @@ def _print_replica_logs(
 @_services_argument
 @click.pass_obj
 def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
-    """Without names, it also stops one-off commands, except on a development node."""
     announce_remote_project(session)
-    services = find_project_services(session, names, skip_undeployed=True)
-    lasting = without_one_offs(services)
-    if not names and lasting != services and is_development_node(session.client.get("/info")):
-        services = lasting
-    stop_services_and_wait(session.client, services, timeout)
+    stop_services_and_wait(session.client, find_project_services(session, names, skip_undeployed=True), timeout)
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")

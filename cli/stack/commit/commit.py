@@ -6,10 +6,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.api.errors import CliError
-from cli.api.urls import object_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
 from cli.names.actions import request_start
-from cli.names.services import Service, compose_service_name
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
 from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment
@@ -18,7 +16,7 @@ from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
 
 if TYPE_CHECKING:
-    from common.responses.plans import FieldChange, Plan, Step
+    from common.responses.plans import Plan, Step
 
 
 class CommitOptions(NamedTuple):
@@ -67,7 +65,7 @@ class DeploymentSender:
         return []
 
     def commit(self, body: DeploymentBody) -> Plan:
-        """Send the deployment and return its plan. The services that --no-recreate keeps are only started and scaled."""
+        """Send the deployment and return its plan. The services that --no-recreate keeps are only started."""
         if self._options.one_off is None:
             body = {**body, "CheckedRevisions": self._stack.revision_ids}
 
@@ -98,32 +96,10 @@ class DeploymentSender:
         starts = not self._options.no_start
         kept = [*self._stack.kept_services.values()]
         for service in kept:
-            fields = self._scale_kept_service(service)
-            if starts and service.get("Stopped"):
-                fields.append({"Name": "state", "Old": "stopped", "New": "running"})
-
             step: Step = {"Kind": "service", "Name": service["Spec"]["Name"], "Action": "keep"}
-            if fields:
-                step |= {"Action": "update", "Fields": fields}
+            if starts and service.get("Stopped"):
+                step |= {"Action": "update", "Fields": [{"Name": "state", "Old": "stopped", "New": "running"}]}
                 plan["Changed"] = True
             plan["Steps"].append(step)
         if starts and kept:
             request_start(self._node.client, kept)
-
-    def _scale_kept_service(self, service: Service) -> list[FieldChange]:
-        """Apply --scale, and return the change. Only a development node does, because scripts rely on the others ignoring it."""
-        replicas = dict(self._checkout.project.options.scales).get(compose_service_name(service))
-        if replicas is None or not self._node.is_development:
-            return []
-
-        client = self._node.client
-        current = client.get(object_path("services", service["ID"]))  # the deploy may have changed its version
-        mode = current["Spec"]["Mode"].get("Replicated")
-        if mode is None or mode["Replicas"] == replicas:
-            return []
-
-        change: FieldChange = {"Name": "replicas", "Old": str(mode["Replicas"]), "New": str(replicas)}
-        mode["Replicas"] = replicas
-        path = object_path("services", service["ID"], "update")
-        client.post(path, current["Spec"], version=current["Version"]["Index"])
-        return [change]

@@ -6,13 +6,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
-from cli.api.node_info import is_development_node
 from cli.api.urls import object_path
 from cli.escape import echo
 from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
-from cli.names.services import Service, compose_service_name
+from cli.names.services import compose_service_name
 from cli.service.health import ServiceHealth
-from cli.stack.replicas import select_replica_tasks
 from cli.stack.watch.attached import Attachment
 from cli.stack.watch.monitor import DeploymentMonitor
 from common.compose.service_names import is_pre_start_job
@@ -40,15 +38,9 @@ def stop_after_exit(client: DaemonClient, plan: Plan, attachment: Attachment, op
     reason = states[name].failure_reason
     services = {compose_service_name(service): service for service in monitor.services}
 
-    running = [service for key, service in services.items() if key in attachment.owned and not states[key].has_ended]
-
-    if awaited not in ("", name):
-        stop_services_and_wait(client, running, options.timeout)
-        is_development = is_development_node(client.get("/info"))
-        code = _exit_code_of_stopped_service(client, services[awaited]) if is_development else 1
-        raise CliError(f"service {name} failed before {awaited} exited: {reason}", code)
-
     try:
+        if awaited not in ("", name):
+            raise CliError(f"service {name} failed before {awaited} exited: {reason}")
         if task_id := monitor.find_rolled_back_task(name):
             code = _exit_code_of_failed_task(client, task_id, f"service {name}: {reason}")
         else:
@@ -56,14 +48,10 @@ def stop_after_exit(client: DaemonClient, plan: Plan, attachment: Attachment, op
         echo(f"service {name} exited with code {code}", err=True)
         return code
     finally:
+        running = [
+            service for key, service in services.items() if key in attachment.owned and not states[key].has_ended
+        ]
         stop_services_and_wait(client, running, options.timeout)
-
-
-def _exit_code_of_stopped_service(client: DaemonClient, service: Service) -> int:
-    """Return the exit code, such as 143 after SIGTERM. It is never 0, because the service has not finished its work."""
-    tasks = select_replica_tasks(client.get("/tasks", filters={"service": [service["ID"]]}))
-    codes = (task["Status"]["ContainerStatus"].get("ExitCode", 0) for task in tasks)
-    return next((int(code) for code in codes if code > 0), 1)
 
 
 def _wait_for_exit(monitor: DeploymentMonitor, attachment: Attachment, options: UpOptions) -> _ServiceExit:

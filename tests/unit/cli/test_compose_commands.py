@@ -15,7 +15,7 @@ import pytest
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.urls import image_api_path, stack_api_path
-from cli.commands.compose import containers, images, info
+from cli.commands.compose import images, info
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.compose.unsupported import ALTERNATIVES
 from cli.main import run_command_line
@@ -41,7 +41,6 @@ services:
 RESPONSES = {
     "GET /services": json_response([{"ID": "s1", "Spec": {"Name": "shop_web", "Labels": {STACK_LABEL: "shop"}}}]),
     "GET /tasks": json_response([]),
-    "GET /info": json_response({}),
     "POST /images/create": chunked_response(b"{}\n"),
 }
 
@@ -293,8 +292,7 @@ def test_version_option_prints_the_version(option: str, capsys: pytest.CaptureFi
 
 @pytest.mark.parametrize("key", ALTERNATIVES)
 def test_unsupported_commands_and_options_name_their_alternative(key: str, capsys: pytest.CaptureFixture[str]) -> None:
-    command = ["down"] if key.startswith("-") else []
-    assert run_command_line(["compose", *key.split(), *command]) != 0
+    assert run_command_line(["compose", *key.split()]) != 0
     assert f"does not support {key.split()[-1]}: {ALTERNATIVES[key]}" in capsys.readouterr().err
 
 
@@ -376,9 +374,16 @@ def test_ssh_flag_adds_an_agent_relative_to_the_working_directory(
     assert builds["web"].sources.agents == [("default", ()), ("git", (str(tmp_path / "key"),))]
 
 
-def test_dry_run_before_the_command_never_reaches_one_that_would_ignore_it(daemon: FakeDaemon) -> None:
-    assert run_command_line(["compose", "--dry-run", "down"]) == 125
-    assert not daemon.requests
+@pytest.mark.parametrize(
+    ("image", "is_pulled"), [("app", True), ("app:latest", True), ("app:1", False), (f"app@sha256:{'1' * 64}", False)]
+)
+def test_pull_policy_missing_pulls_a_present_image_only_if_it_is_latest(
+    image: str, is_pulled: bool, daemon: FakeDaemon, tmp_path: Path
+) -> None:
+    (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": {"image": image}}}))
+    daemon.responses[f"GET {image_api_path(image, 'json')}"] = json_response({})
+    assert run_command_line(["compose", "pull", "-q", "--policy", "missing"]) == 0
+    assert any(line.startswith("POST /images/create") for line in daemon.lines) == is_pulled
 
 
 @pytest.mark.parametrize(("has_default_file", "expected"), [(False, "mail"), (True, "web worker db")])
@@ -405,67 +410,6 @@ def test_secret_of_an_included_project_comes_from_its_own_env_file(tmp_path: Pat
     compose = load_compose_project(ComposeProjectOptions()).compose
     assert read_secrets_and_configs(compose)["secrets"] == {"mail": b"mail-token", "search": b"search-token"}
     assert "mail-token" not in json.dumps(compose.sections)
-
-
-def test_commit_and_export_use_the_container_of_a_replica(daemon: FakeDaemon, tmp_path: Path) -> None:
-    tasks = [
-        {
-            "ServiceID": "s1",
-            "Slot": slot,
-            "CreatedAt": "",
-            "Status": {"State": "complete", "ContainerStatus": container},
-        }
-        for slot, container in ((1, {"ContainerID": "first"}), (2, {"ContainerID": "second"}))
-    ]
-    daemon.responses["GET /tasks"] = json_response(tasks)
-    daemon.responses["POST /commit"] = json_response({"Id": "sha256:1"})
-    daemon.responses["GET /containers/first/export"] = chunked_response(b"archive")
-
-    assert run_command_line(["compose", "commit", "--index", "2", "web", "app:debug"]) == 0
-    assert daemon.lines[-1].startswith("POST /commit?container=second&repo=app&tag=debug")
-    assert run_command_line(["compose", "export", "-o", "web.tar", "web"]) == 0
-    assert (tmp_path / "web.tar").read_bytes() == b"archive"
-
-
-@pytest.mark.parametrize(
-    ("is_development", "image", "is_pulled"), [(True, "app:1", False), (True, "app", True), (False, "app:1", True)]
-)
-def test_only_a_development_node_skips_the_pull_of_a_present_version(
-    is_development: bool, image: str, is_pulled: bool, daemon: FakeDaemon, tmp_path: Path
-) -> None:
-    (tmp_path / "compose.yaml").write_text(
-        json.dumps({"services": {"web": {"image": image, "pull_policy": "missing"}}})
-    )
-    daemon.responses["GET /info"] = json_response({"Development": is_development})
-    daemon.responses[f"GET {image_api_path(image, 'json')}"] = json_response({})
-    assert run_command_line(["compose", "pull", "-q"]) == 0
-    assert any(line.startswith("POST /images/create") for line in daemon.lines) == is_pulled
-
-
-@pytest.mark.parametrize(
-    ("is_development", "config", "is_applied"),
-    [
-        (True, '{"psFormat": "table {{.Service}}"}', True),
-        (False, '{"psFormat": "table {{.Service}}"}', False),
-        (True, "{", False),
-    ],
-)
-def test_only_a_development_node_applies_the_configured_ps_format(
-    is_development: bool,
-    config: str,
-    is_applied: bool,
-    daemon: FakeDaemon,
-    monkeypatch: pytest.MonkeyPatch,
-    tmp_path: Path,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    (tmp_path / "docker").mkdir()
-    (tmp_path / "docker/config.json").write_text(config)
-    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "docker"))
-    monkeypatch.setattr(containers, "list_project_containers", lambda *_, **__: [])
-    daemon.responses["GET /info"] = json_response({"Development": is_development})
-    assert run_command_line(["compose", "ps"]) == 0
-    assert (capsys.readouterr().out.split() == ["SERVICE"]) == is_applied
 
 
 def test_images_does_not_split_the_id_of_an_unnamed_image(
