@@ -42,6 +42,9 @@ class BuildSteps:
     def do_abandoned_build(self) -> None:
         """Build a commit, revert it, and run a command."""
         user = self._user
+        if user.file.build != "yes":
+            return  # the second user's project has no Dockerfile
+
         user.do_heal()
         released = (user.directory / "Dockerfile").read_text()
         repository = GitRepository(user.directory)
