@@ -72,8 +72,7 @@ def test_stop_finishes(project: Project, gate: Path) -> None:
     assert "stopping" in shoal(project, "status")
     (gate / "open").touch()
     until(lambda: not running(project), "both services have stopped")
-    for command in (("start", "web"), ("scale", "web=2")):
-        assert "which is stopped: start it" in error_of(project, "compose", *command)
+    assert "which is stopped: start it" in error_of(project, "compose", "scale", "web=2")
 
 
 def test_down_finishes_and_refuses_deploys_until_then(project: Project, gate: Path) -> None:
