@@ -27,9 +27,9 @@ from manager.state.stable_version import is_marked_stable
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart, admit_service_update
+from tests.harness.deploy_user import as_deploy_user
 from tests.simulation.cluster import Simulation
 from tests.simulation.shutdowns import edit_node
-from tests.simulation.test_renamed_services import as_deploy_user
 from tests.simulation.worker import Behavior, Fault
 
 VAULT = Vault(bytes(32))

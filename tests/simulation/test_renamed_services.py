@@ -1,20 +1,16 @@
 """Tests that a `shoal up` that renames a service, and fails, leaves the removed service's version serving."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import pytest
 from msgspec.structs import replace
 
 from common.api.parse import encode_base64_json_header
-from common.auth import caller
-from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.model import Deployment, Node, Service, Task, TaskState
 from common.model.slot_pin import AnonymousVolume
 from manager.stacks.no_start import without_starting_services
 from manager.state.health import assess_health
 from manager.state.pull_credentials import credentials_seal_id
 from manager.store.base import PutObject
+from tests.harness.deploy_user import as_deploy_user
 from tests.simulation.test_bad_releases import (
     PORT,
     RELEASES,
@@ -31,15 +27,6 @@ from tests.simulation.test_stacks import VAULT, plan
 
 def deploy_app(site: Site, image: str, shape: Definition, seconds: float = 10) -> None:
     site.deploy_services({"app": define_service(image, shape)}, seconds)
-
-
-@contextmanager
-def as_deploy_user() -> Iterator[None]:
-    caller.set_caller(Caller(name="dev", role=DEPLOY, stacks=("shop",)))
-    try:
-        yield
-    finally:
-        caller.set_caller(DAEMON)
 
 
 @pytest.mark.parametrize("shape", ["route", "port-volume", "host-port"])

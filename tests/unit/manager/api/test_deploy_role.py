@@ -20,15 +20,6 @@ from tests.unit.manager.api.api import Api
 ALICE = Caller("alice", "deploy", ("shop",))
 
 
-@pytest.fixture
-def alice() -> dict[str, str]:
-    """Return the headers of Alice's requests, as forwarded by her node."""
-    caller.set_caller(ALICE)
-    forwarded = caller.caller_headers() | {FORWARDED_HEADER: "1.50", "User-Agent": "shoal"}
-    caller.set_caller(caller.DAEMON)
-    return forwarded
-
-
 def stack_service_spec(
     name: str = "shop_web", stack: str = "shop", task: dict[str, Any] | None = None, **container: Any
 ) -> dict[str, Any]:

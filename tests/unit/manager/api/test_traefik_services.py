@@ -13,7 +13,6 @@ from manager.store.base import DeleteObject
 from tests.harness.api_requests import STACKS
 from tests.unit.manager.api.deploys import deploy, start_tasks
 from tests.unit.manager.api.test_admission import add_deploy_user, update
-from tests.unit.manager.api.test_deploy_role import alice as alice
 from tests.unit.manager.api.test_web import Api, create, make_service_spec, set_label_source, traefik_labels
 
 Headers = dict[str, str] | None
