@@ -17,6 +17,7 @@ from common.model.node import (
     NodeStatus,
     WireGuard,
 )
+from common.model.preview import Preview, PreviewGroup, PreviewGroupSpec, PreviewSpec
 from common.model.receiver import Alert, Receiver, ReceiverSpec
 from common.model.registry import RegistryBlob, RegistryConfig, RegistryContent, RegistryManifest, RegistryTag
 from common.model.secret import Config, ConfigSpec, Secret, SecretSpec, Volume, VolumeSpec
@@ -82,6 +83,10 @@ __all__ = [
     "Object",
     "PinnedImage",
     "PortConfig",
+    "Preview",
+    "PreviewGroup",
+    "PreviewGroupSpec",
+    "PreviewSpec",
     "Receiver",
     "ReceiverSpec",
     "RegistryBlob",

@@ -67,6 +67,7 @@ SYNC_JOURNALS = "sync journals"  # an older node would not save the files that `
 FORMER_SERVICES = "former services"  # an older node would drop `Task.former_services`
 ENDPOINT_DEPENDENCIES = "endpoint dependencies"  # an older node would drop `ServiceEndpoint.requires` and `is_dormant`
 CONNECTION_DRAINS = "connection drains"  # an older node would drop `Task.drains_connections`
+PREVIEWS = "previews"  # an older manager cannot read them in the log, and an older node would not delete their data
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -101,4 +102,5 @@ SUPPORTED_FEATURES = [
     ENDPOINT_DEPENDENCIES,
     SYNC_JOURNALS,
     FORMER_SERVICES,
+    PREVIEWS,
 ]

@@ -66,6 +66,8 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
         audited=("variables",),
         encrypted=("variables.sealed", "variables.sealed_expressions", "sealed_sources"),
     ),
+    model.PreviewGroup: StoredKind(label="preview groups", audited=("spec",)),
+    model.Preview: StoredKind(label="previews", audited=("spec", "pending_delete")),
     model.Network: StoredKind(label="networks", event_type="network", audited=("spec",)),
     model.Secret: StoredKind(label="secrets", event_type="secret", audited=("spec",), encrypted=("spec.data",)),
     model.Config: StoredKind(label="configs", event_type="config", audited=("spec",)),

@@ -20,6 +20,8 @@ from common.model import (
     Config,
     Network,
     Node,
+    Preview,
+    PreviewGroup,
     Receiver,
     RegistryBlob,
     RegistryContent,
@@ -49,6 +51,8 @@ ExtensionObject = (
     | BackupTarget
     | ClusterCredentials
     | StackVariables
+    | Preview
+    | PreviewGroup
 )
 StoredObject = Cluster | Node | Service | Task | Network | Volume | Secret | Config | ExtensionObject | RegistryObject
 KINDS: tuple[type, ...] = get_args(StoredObject)
@@ -64,6 +68,8 @@ T = TypeVar(
     Config,
     Stack,
     User,
+    Preview,
+    PreviewGroup,
     Receiver,
     WebCertificate,
     VolumePlacement,

@@ -19,6 +19,7 @@ from common.model import (
     Config,
     Network,
     Node,
+    Preview,
     PortConfig,
     RegistryBlob,
     RegistryContent,
@@ -368,6 +369,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),
     },
+    Preview: {"group": _index_on("spec")(lambda preview: (preview.spec.group,))},
     SlotPin: {
         "service": _index_on("service_name")(lambda pin: _optional_key(pin.service_name)),
         "stack": _index_on("stack")(lambda pin: _optional_key(pin.stack)),

@@ -1,0 +1,33 @@
+"""Declares the responses of the preview endpoints."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+
+class PreviewJson(TypedDict):
+    ID: str
+    Name: str
+    Group: str
+    URLs: list[str]
+    Commit: str
+    Services: int
+    DeployedAt: str
+    ExpiresAt: str
+    IsRemoving: bool
+
+
+class PreviewGroupJson(TypedDict):
+    Name: str
+    Domain: str
+    MaxPreviews: int
+    ExpireAfter: int
+    MaxTasks: int
+    MemoryBytes: int
+    NanoCPUs: int
+    MaxCertificates: int
+    Constraints: list[str]
+    Networks: list[str]
+    Secrets: list[str]
+    Configs: list[str]
+    BasicAuthSecret: str
