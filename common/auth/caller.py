@@ -8,6 +8,8 @@ from contextvars import ContextVar
 
 import msgspec
 
+from common.previews import parse_preview_name
+
 CALLER_HEADER = "X-Shoal-Caller"  # only from a daemon to its manager; stripped from client requests
 FORWARDED_HEADER = "X-Api-Version"  # marks a client request that the node forwards to the manager
 ADMIN, DEPLOY, VIEW, METRICS = ROLES = ("admin", "deploy", "view", "metrics")
@@ -17,13 +19,22 @@ class Caller(msgspec.Struct, frozen=True, gc=False):
     """Identifies the sender of a request.
 
     `name` is a cluster user, a client certificate's name or a local user; it is empty for the daemon's own requests. `stacks` are
-    the stacks that the role is confined to. `address` is empty for a UNIX socket.
+    the stacks that the role is confined to, and `preview_groups` are those of them that name a preview group.
+    `address` is empty for a UNIX socket.
     """
 
     name: str = ""
     role: str = ADMIN
     stacks: tuple[str, ...] = ()
     address: str = ""
+    preview_groups: tuple[str, ...] = ()
+
+    def has_stack(self, name: str) -> bool:
+        """Return whether the name is in `stacks`, or is an existing or future preview of one of the `preview_groups`."""
+        if name in self.stacks:
+            return True
+        preview = parse_preview_name(name)
+        return preview is not None and preview.group in self.preview_groups
 
 
 DAEMON = Caller()

@@ -39,13 +39,18 @@ class UserRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     role: str
     stacks: tuple[str, ...] = ()
     credentials: tuple[CredentialDigest, ...] = msgspec.field(name="shown", default=())
+    preview_groups: tuple[str, ...] = ()  # those of `stacks` that name one
 
 
 class UsersUpdate(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Holds changed `users` and the IDs of `deleted` ones. With `all`, `users` is the complete list."""
+    """Holds changed `users` and the IDs of `deleted` ones. With `all`, `users` is the complete list.
+
+    A complete list also names the cluster's `preview_groups`, and is sent again when they change.
+    """
 
     all: bool = False
     users: list[UserRecord] = []
+    preview_groups: list[str] = []
     deleted: list[str] = msgspec.field(name="gone", default_factory=list)
 
 

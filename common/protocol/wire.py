@@ -37,6 +37,7 @@ from common.model import (
 )
 from common.model.service import TargetPorts
 from common.net.store_api import StoreLocation
+from common.previews import parse_preview_name
 from common.protocol.checkup import DoctorFinding
 from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
@@ -248,16 +249,26 @@ class VolumeStates(Message, frozen=True, kw_only=True):
 
 
 class ArchiveSelector(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Selects logs by stack and service name, or all logs if both lists are empty. `allowed_stacks` confines a deploy user."""
+    """Selects logs by stack and service name, or all logs if both lists are empty.
+
+    `allowed_stacks` confines a deploy user, who can also read the previews of `allowed_preview_groups`.
+    """
 
     node_id: str = ""
     stacks: list[str] = []
     services: list[str] = []
     allowed_stacks: list[str] | None = None
+    allowed_preview_groups: list[str] = []
 
     def includes(self, stack: str, service: str) -> bool:
         is_named = stack in self.stacks or service in self.services or not (self.stacks or self.services)
-        return is_named and (self.allowed_stacks is None or stack in self.allowed_stacks)
+        return is_named and self._is_allowed(stack)
+
+    def _is_allowed(self, stack: str) -> bool:
+        if self.allowed_stacks is None or stack in self.allowed_stacks:
+            return True
+        preview = parse_preview_name(stack)
+        return preview is not None and preview.group in self.allowed_preview_groups
 
 
 class LogRequest(Message, frozen=True, kw_only=True):

@@ -35,7 +35,7 @@ def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec
     user, stack = caller.current_caller(), spec.labels.get(STACK_LABEL, "")
     networks = spec.task_template.networks or spec.networks
     had_no_network = before is not None and not before.task_template.networks
-    if user.role != DEPLOY or networks or had_no_network or stack not in user.stacks:
+    if user.role != DEPLOY or networks or had_no_network or not user.has_stack(stack):
         return SpecWithNetwork(view, spec, [])
     name = f"{stack}_default"
     existing = next(iter(view.find(Network, "name", name)), None)

@@ -62,6 +62,7 @@ class LogsApi(Endpoints):
             stacks=request.query.getall("stack", []),
             services=request.query.getall("service", []),
             allowed_stacks=[*caller.stacks] if caller.role == DEPLOY else None,
+            allowed_preview_groups=[*caller.preview_groups],
         )
 
         def is_selected(service: Service | None) -> bool:

@@ -10,7 +10,7 @@ from common.auth.caller import DEPLOY
 from common.errors import Forbidden
 from common.protocol.registry_api import REPOSITORY_OWNER_PATH
 from manager.api.base import Endpoints
-from manager.state.scoped_view import StackOwnership
+from manager.state.scoped_view import StackOwnership, StackScopedView
 
 
 class RepositoryOwnerApi(Endpoints):
@@ -20,7 +20,9 @@ class RepositoryOwnerApi(Endpoints):
     async def find_owner(self, request: web.Request) -> web.Response:
         """Return the owner as `Stack`, which is "" if there is none. Raises Forbidden if it is another user's stack."""
         user, name = caller.current_caller(), request.query.get("name", "")
-        stack = StackOwnership(self._context.store.view(), user.stacks).owner_of_repository(name)
-        if user.role == DEPLOY and stack not in ("", *user.stacks):
+        view = self._context.store.view()
+        stack = StackOwnership(view, user.stacks).owner_of_repository(name)
+        is_visible = user.has_stack(stack) or StackScopedView(view, user.stacks).is_repository_visible(name)
+        if user.role == DEPLOY and not is_visible:
             raise Forbidden(f"user {user.name} is not allowed to use repository {name}, which belongs to another stack")
         return http.json_response({"Stack": stack})

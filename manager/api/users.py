@@ -22,7 +22,7 @@ from common.errors import Conflict, InvalidArgument
 from common.identity.certificate import Certificate, parse_pem_bundle
 from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
-from common.model import Cluster, Credential, User, UserSpec
+from common.model import Cluster, Credential, PreviewGroup, User, UserSpec
 from common.model.base import Spec
 from common.notation.web import parse_web_route
 from common.protocol import users_api
@@ -31,6 +31,7 @@ from manager.api.base import Endpoints
 from manager.api.remote_access import stream_listener_config
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
 from manager.state import user_credentials
+from manager.state.grants import find_granted_groups
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.hostname_grants import check_revoked_hostnames_unused
@@ -178,9 +179,9 @@ class UsersApi(Endpoints):
     async def _stream_updates(self) -> AsyncGenerator[bytes, None]:
         events = self._context.store.watch()
         await self._context.store.barrier()
-        yield _encode_line(users_api.UsersUpdate(all=True, users=[*map(_auth_record, self._context.view.all(User))]))
+        yield _encode_line(_all_users(self._context.view))
         async for event in events:
-            if update := _user_updates(event.changes):
+            if update := _user_updates(self._context.view, event.changes):
                 yield _encode_line(update)
 
     async def watch_listener_config(self, request: web.Request) -> web.StreamResponse:
@@ -273,9 +274,20 @@ def _user_json(user: User) -> UserJson:
     return fields
 
 
-def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
+def _all_users(view: StoreView) -> users_api.UsersUpdate:
+    return users_api.UsersUpdate(
+        all=True,
+        users=[_auth_record(view, user) for user in view.all(User)],
+        preview_groups=[group.spec.name for group in view.all(PreviewGroup)],
+    )
+
+
+def _user_updates(view: StoreView, changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
+    if any(isinstance(change.object, PreviewGroup) for change in changes):
+        return _all_users(view)  # a group changes what the grants of its name mean
+
     relevant = [change for change in changes if isinstance(change.object, User)]
-    records = [_auth_record(change.after) for change in relevant if isinstance(change.after, User)]
+    records = [_auth_record(view, change.after) for change in relevant if isinstance(change.after, User)]
     return (
         users_api.UsersUpdate(users=records, deleted=[c.object.id for c in relevant if c.after is None])
         if relevant
@@ -283,14 +295,17 @@ def _user_updates(changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | No
     )
 
 
-def _auth_record(user: User) -> users_api.UserRecord:
+def _auth_record(view: StoreView, user: User) -> users_api.UserRecord:
     digests = (
         users_api.CredentialDigest(
             credential.digest, credential.expires_at.timestamp(), credential.last_used_at.timestamp()
         )
         for _, credential in user_credentials.iter_credentials(user)
     )
-    return users_api.UserRecord(user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(digests))
+    groups = find_granted_groups(view, user.spec.stacks)
+    return users_api.UserRecord(
+        user.id, user.spec.name, user.spec.role, tuple(user.spec.stacks), tuple(digests), groups
+    )
 
 
 def _encode_line(told: users_api.UsersUpdate) -> bytes:

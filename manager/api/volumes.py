@@ -80,7 +80,7 @@ class VolumesApi(Endpoints):
         if http.query_bool(request, "lost"):
             names = sorted(placement.spec.name for placement in view.find(VolumePlacement, "lost", "true"))
         if user.role == DEPLOY:
-            names = [name for name in names if owners.owner_of_name(name) in user.stacks]
+            names = [name for name in names if user.has_stack(owners.owner_of_name(name))]
         return http.json_response([_volume_json(view, name, _service_names(view, name)) for name in names])
 
     async def configure(self, request: web.Request) -> web.Response:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.auth.caller import DAEMON, DEPLOY, Caller
+from common.auth.caller import DAEMON, Caller
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.errors import Conflict, InvalidArgument, ShoalError
@@ -18,6 +18,7 @@ from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
 from manager.state.dependencies import is_awaited_to_complete
+from manager.state.grants import create_deploy_caller
 from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.policy import is_exposed, serves_requests
 from manager.state.progress import with_progress, with_rollback
@@ -256,7 +257,7 @@ def _update_author(view: StoreView, service: Service) -> Caller:
         return DAEMON
     stacks = {stack for user in view.find(User, "name", service.updated_by) for stack in user.spec.stacks}
     stacks.add(service.spec.labels.get(STACK_LABEL, ""))
-    return Caller(name=service.updated_by, role=DEPLOY, stacks=tuple(sorted(stacks)))
+    return create_deploy_caller(view, service.updated_by, sorted(stacks))
 
 
 def _find_restored_images(

@@ -35,6 +35,7 @@ from manager.stacks.revisions import find_stack
 from manager.stacks.translate import PreparedDeployment
 from manager.state import pull_credentials
 from manager.state.commit_inputs import find_restricting_user, find_unapproved_user
+from manager.state.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import confine_deploy_user_spec
@@ -69,6 +70,7 @@ def enable_gitops_sync(
     A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
     It also keeps the SSH host keys, each of which is recorded with its host.
     """
+    _check_not_preview(view, name)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     previous = stack.follow or GitOpsSource()
     source = replace(source, branch=source.branch or previous.branch, user=source.user or previous.user)
@@ -91,6 +93,14 @@ def enable_gitops_sync(
     # Deploying the commit again would undo `up` or a rollback.
     commit = stack.commit if is_only_polling and not credentials else ""
     return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
+
+
+def _check_not_preview(view: StoreView, name: str) -> None:
+    if group := find_preview_group(view, name) or find_group_of_stack(view, name):
+        raise Conflict(
+            f"{name} cannot follow a repository, because previews and their groups do not support that: "
+            f"deploy each preview from CI with `shoal up -p {group.spec.name}-NUMBER`"
+        )
 
 
 def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:

@@ -13,6 +13,8 @@ from common.model import (
     Config,
     Network,
     Node,
+    Preview,
+    PreviewGroup,
     RegistryBlob,
     RegistryContent,
     RegistryManifest,
@@ -28,6 +30,8 @@ from common.model import (
 from common.model.kinds import kind_noun
 from common.project_paths import files_repository, is_files_repository
 from manager.state.bootstrap import is_predefined_network
+from manager.state.grants import is_stack_granted
+from manager.state.previews import find_group_of_stack, find_preview_group, find_reserving_preview
 from manager.store.base import CommitEvent, StoredObject, StoreView, T
 
 SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
@@ -43,22 +47,27 @@ class StackOwnership:
 
     @cached_property
     def stacks(self) -> Collection[str]:
-        """Return the names of all known stacks, including those of which only volumes remain."""
+        """Return the names of all known stacks, including those of which only volumes remain. A preview group is not a stack."""
         view = self._view
         deployed = (stack.spec.name for stack in view.all(Stack))
-        return {
+        names = {
             *self._extra_stacks,
             *view.sizes(Service, "stack"),
             *deployed,
             *(name for node in view.all(Node) for name in node.description.volume_stacks),
             *(name for user in view.all(User) for name in user.spec.stacks),
         }
+        return names - self._preview_groups
+
+    @cached_property
+    def _preview_groups(self) -> set[str]:
+        return {group.spec.name for group in self._view.all(PreviewGroup)}
 
     def owner_of(self, object: StoredObject) -> str:
         match object:
             case Service() | Secret() | Config() | Network() | Volume():
                 return object.spec.labels.get(STACK_LABEL, "")
-            case Stack() | StackVariables():
+            case Stack() | StackVariables() | Preview():
                 return object.spec.name
             case Task():
                 service = self._view.get(Service, object.service_id)
@@ -73,6 +82,11 @@ class StackOwnership:
         A template that could expand to another stack's name has no owner.
         """
         literal, template, _ = name.partition("{{")
+        if preview := find_reserving_preview(self._view, literal):
+            return preview if literal.startswith(f"{preview}_") else ""
+        if template and any(f"{group}-".startswith(literal) for group in self._preview_groups):
+            return ""
+
         prefixes = [f"{stack}_" for stack in self.stacks]
         if template and any(prefix.startswith(literal) and prefix != literal for prefix in prefixes):
             return ""
@@ -85,11 +99,27 @@ class StackOwnership:
         return self._repositories[repository]
 
     def _find_repository_owner(self, repository: str) -> str:
-        if is_files_repository(repository):  # private to its stack even after `shoal down`
+        if preview := find_reserving_preview(self._view, repository):
+            return preview
+
+        prefix = repository.partition("/")[0]
+        # Project files are private to their stack even after `shoal down`.
+        if is_files_repository(repository) and prefix not in self._preview_groups:
             matches = (stack for stack in self.stacks if files_repository(stack) == repository)
-            return min(matches, default=repository.partition("/")[0])
+            return min(matches, default=prefix)
         matches = (stack for stack in self.stacks if is_stack_repository(repository, stack))
         return max(matches, key=len, default="")
+
+
+def is_built_by_stack(view: StoreView, repository: str) -> bool:
+    """Return whether a stack has built an image in the repository. With `image:`, that can be one which no stack owns."""
+    manifests = view.find(RegistryManifest, "repository", repository)
+    return any(manifest.collection or manifest.builds or manifest.deployed_builds for manifest in manifests)
+
+
+def is_listed_by_group(object: Network | Secret | Config, group: PreviewGroup) -> bool:
+    names = {Network: group.spec.networks, Secret: group.spec.secrets, Config: group.spec.configs}
+    return object.spec.name in names[type(object)]
 
 
 def is_shared_across_stacks(object: Network | Secret | Config) -> bool:
@@ -107,7 +137,7 @@ def describe_shared_alternative(kind: type[Network | Secret | Config]) -> str:
 
 def caller_owns_name(view: StoreView, caller: Caller, name: str) -> bool:
     """Return whether an object with this name belongs, or would belong, to the caller."""
-    return caller.role != DEPLOY or StackOwnership(view, caller.stacks).owner_of_name(name) in caller.stacks
+    return caller.role != DEPLOY or caller.has_stack(StackOwnership(view, caller.stacks).owner_of_name(name))
 
 
 def view_for_caller(view: StoreView, caller: Caller, extra_ids: Collection[str] = ()) -> StoreView:
@@ -138,13 +168,17 @@ def _is_orphan_deletion(view: StoreView, after: StoredObject | None, object: Sto
 
 
 class StackScopedView:
-    """Filters a `StoreView` down to what the users of the given stacks may see."""
+    """Filters a `StoreView` down to what the users of the given stacks may see. A preview group stands for all of its previews.
+
+    Previews alone give no access to shared objects that their group does not list, or to images that other stacks have built.
+    """
 
     def __init__(self, view: StoreView, stacks: Collection[str], extra_ids: Collection[str] = ()) -> None:
         self._view = view
         self._stacks = stacks
         self._extra_ids = extra_ids
         self._owners = StackOwnership(view)
+        self._repository_visibility: dict[str, bool] = {}
 
     def is_visible(self, object: StoredObject) -> bool:
         if object.id in self._extra_ids:
@@ -154,13 +188,52 @@ class StackScopedView:
                 return True
             case Network() if object.spec.ingress or is_predefined_network(object):
                 return True
-            case Network() | Secret() | Config() if is_shared_across_stacks(object):
+            case Network() | Secret() | Config() if self._is_shared(object):
                 return True
+            case StackVariables() if self._is_own_group(object.spec.name):
+                return True  # previews inherit them
             case Service() | Task() | Secret() | Config() | Network() | Volume() | Stack() | StackVariables():
-                return self._owners.owner_of(object) in self._stacks
+                return self._has_stack(self._owners.owner_of(object))
+            case Preview():
+                return self._has_stack(object.spec.name)
+            case PreviewGroup():
+                return self._is_own_group(object.spec.name)
             case RegistryTag() | RegistryManifest() | RegistryBlob():
-                return self._owners.owner_of(object) in ("", *self._stacks)  # unowned images are visible to all
+                return self.is_repository_visible(object.repository)
         return False
+
+    def is_repository_visible(self, repository: str) -> bool:
+        if owner := self._owners.owner_of_repository(repository):
+            return self._has_stack(owner)
+        if not self._has_only_previews:
+            return True
+        if repository not in self._repository_visibility:
+            self._repository_visibility[repository] = not is_built_by_stack(self._view, repository)
+        return self._repository_visibility[repository]
+
+    def _has_stack(self, stack: str) -> bool:
+        return is_stack_granted(self._view, stack, self._stacks)
+
+    def _is_own_group(self, name: str) -> bool:
+        return any(group.spec.name == name for group in self._groups.values())
+
+    def _is_shared(self, object: Network | Secret | Config) -> bool:
+        if is_shared_across_stacks(object) and not self._has_only_previews:
+            return True
+        return any(is_listed_by_group(object, group) for group in self._groups.values())
+
+    @cached_property
+    def _groups(self) -> dict[str, PreviewGroup]:
+        """Map each of the stacks that is a preview or a group to that group."""
+        groups = {}
+        for name in self._stacks:
+            if group := find_preview_group(self._view, name) or find_group_of_stack(self._view, name):
+                groups[name] = group
+        return groups
+
+    @cached_property
+    def _has_only_previews(self) -> bool:
+        return bool(self._groups) and all(name in self._groups for name in self._stacks)
 
     @property
     def revision(self) -> int:
@@ -184,7 +257,13 @@ class StackScopedView:
         return filter(self.is_visible, self._view.latest(kind, index, key))
 
     def sizes(self, kind: type[T], index: str) -> Mapping[str, int]:
-        keys = self._stacks if index == "stack" else self._view.sizes(kind, index)
+        keys: Iterable[str]
+        if index != "stack":
+            keys = self._view.sizes(kind, index)
+        elif self._groups:
+            keys = filter(self._has_stack, self._view.sizes(kind, index))
+        else:
+            keys = self._stacks
         return {key: size for key in keys if (size := self.size(kind, index, key))}
 
     def size(self, kind: type[T], index: str, key: str) -> int:

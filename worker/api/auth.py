@@ -64,8 +64,7 @@ class ApiAuthenticator:
                     f"client certificate with OU={METRICS_OU} only allows GET /metrics: use another certificate"
                 )
             return await handler(request)
-        user = credential.user
-        identity = Caller(user.name, user.role, user.stacks, client_address(request))
+        identity = credential.as_caller(client_address(request))
         caller.set_caller(identity)
         authorize_route(request, identity)
         with self._users.track_connection(credential, request):

@@ -43,6 +43,7 @@ async def get_dashboard_session(_: web.Request) -> web.Response:
         "name": user.name,
         "role": user.role,
         "stacks": user.stacks,
+        "previewGroups": user.preview_groups,
         "allowed": route_policy.allowed_api_routes(user.role),
     }
     return http.json_response({"user": profile, "server": host.hostname(), "version": VERSION})

@@ -76,6 +76,8 @@ def authorize_stack(name: str) -> str:
     """Return the name if the caller has access to that stack. Raises Forbidden and InvalidArgument."""
     stack = check_stack_name(name)
     user = caller.current_caller()
-    if user.role == DEPLOY and stack not in user.stacks:
+    if stack in user.preview_groups:
+        raise Forbidden(f"{stack} is a preview group: name one of its previews, such as {stack}-1", ("stack", stack))
+    if user.role == DEPLOY and not user.has_stack(stack):
         raise Forbidden(f"access to stack {stack} is denied: it is not a stack of user {user.name}", ("stack", stack))
     return stack

@@ -18,6 +18,7 @@ from aiohttp import web
 from common.aio.timeouts import sleep_aligned
 from common.api.http import abort_request
 from common.auth import tickets
+from common.auth.caller import Caller
 from common.clock import is_due
 from common.errors import ShoalError, Unauthorized, Unavailable
 from common.protocol import users_api
@@ -39,6 +40,9 @@ class AuthenticatedUser(NamedTuple):
 
     user: UserRecord
     digest: bytes
+
+    def as_caller(self, address: str) -> Caller:
+        return Caller(self.user.name, self.user.role, self.user.stacks, address, self.user.preview_groups)
 
 
 class UserAuthenticator:
@@ -274,5 +278,5 @@ class UserAuthenticator:
                 request.transport.abort()
 
 
-def _permissions(user: UserRecord) -> tuple[str, tuple[str, ...]]:
-    return user.role, user.stacks
+def _permissions(user: UserRecord) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
+    return user.role, user.stacks, user.preview_groups

@@ -23,6 +23,7 @@ from common.auth.caller import ADMIN, DEPLOY, VIEW, Caller
 from common.compose.names import is_stack_repository
 from common.errors import Unauthorized, Unavailable
 from common.fs.textfiles import non_comment_lines, read_text
+from common.previews import iter_preview_prefixes
 from common.project_paths import files_repository, is_files_repository
 from common.protocol.users_api import is_user_token
 from worker.images.registry.errors import RegistryError
@@ -64,7 +65,7 @@ class RegistryAuthenticator:
             auth = await authenticate_user(users, name, token)
         except Unauthorized as error:
             raise _unauthorized_error(error.message) from None
-        caller = Caller(name, auth.user.role, auth.user.stacks, request.remote or "")
+        caller = auth.as_caller(request.remote or "")
         check_repository_access(caller, request)
         request[CALLER_KEY] = caller
         with users.track_connection(auth, request):
@@ -154,11 +155,12 @@ def check_repository_access(caller: Caller, request: web.Request) -> None:
     if caller.role == ADMIN or (caller.role == VIEW and request.method in ("GET", "HEAD")):
         return
     if caller.role == DEPLOY and (
-        not repository or any(is_stack_repository(repository, stack) for stack in caller.stacks)
+        not repository or any(is_stack_repository(repository, stack) for stack in _candidate_stacks(caller, repository))
     ):
         return
+    stacks = [f"{name}-NUMBER" if name in caller.preview_groups else name for name in caller.stacks]
     permissions = {
-        DEPLOY: f"only allows access to the repositories STACK, STACK/NAME and STACK-NAME of these stacks: {', '.join(caller.stacks)}",
+        DEPLOY: f"only allows access to the repositories STACK, STACK/NAME and STACK-NAME of these stacks: {', '.join(stacks)}",
         VIEW: "only allows pulling",
     }
     allowed = permissions.get(caller.role, "does not allow registry access")
@@ -174,7 +176,14 @@ async def deny_project_files(request: web.Request, handler: http.Handler) -> web
     return await handler(request)
 
 
+def _candidate_stacks(caller: Caller, repository: str) -> list[str]:
+    """Return the caller's stacks, with each preview group replaced by the preview that the repository is named after."""
+    stacks = [name for name in caller.stacks if name not in caller.preview_groups]
+    previews = [name.stack for name in iter_preview_prefixes(repository) if name.group in caller.preview_groups]
+    return [*stacks, *previews]
+
+
 def _can_read_project_files(caller: Caller, repository: str) -> bool:
     if caller.role == DEPLOY:
-        return repository in map(files_repository, caller.stacks)
+        return repository in map(files_repository, _candidate_stacks(caller, repository))
     return caller.role == ADMIN
