@@ -337,6 +337,12 @@ USER = {
 }
 
 _NOTIFY = "cli.commands.notify"
+_PREVIEW = "cli.commands.preview"
+PREVIEW = {
+    "create": CommandEntry(f"{_PREVIEW}:create", "Create a group of previews, or change its settings"),
+    "ls": CommandEntry(f"{_PREVIEW}:ls", "List previews with their URLs, commits and expiry"),
+    "rm": CommandEntry(f"{_PREVIEW}:rm", "Remove previews with all their data, or an empty group"),
+}
 ENV = {
     "apply": CommandEntry(f"{_STACK}.env:apply", "Update the running services with the stored variables"),
     "import": CommandEntry(f"{_STACK}.env:import_file", "Store the variables of an env file"),
@@ -416,6 +422,7 @@ ROOT = {
         "Manage notifications about failures and recoveries",
         SWARM,
     ),
+    "preview": CommandEntry(_with_aliases(PREVIEW, list="ls", remove="rm"), "Manage preview environments", SWARM),
     "registry": CommandEntry(
         _with_aliases(REGISTRY, list="ls", remove="rm", **REGISTRY_COMMANDS.current_by_old),
         "Manage the built-in registry and credentials for external registries",

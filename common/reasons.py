@@ -49,6 +49,7 @@ class ErrorCode(StrEnum):
     NOT_A_MANAGER = "not_a_manager"
     VERSION_CONFLICT = "version_conflict"
     STALE_REVISION = "stale_revision"  # rejects a deploy, which the client then checks again
+    PREVIEW_REMOVING = "preview_removing"  # its name is available again soon
     NO_SUCH_STACK = "no_such_stack"
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"

@@ -16,6 +16,7 @@ from manager.store.base import Change, Store, StoreView
 from manager.store.retry import commit_with_retry
 from manager.validation.confinement import authorize_changes
 from manager.validation.operations import check_operations_undisturbed
+from manager.validation.preview_records import with_preview_records
 from manager.web_dns import HostnameChecker
 
 if TYPE_CHECKING:
@@ -67,6 +68,7 @@ class Context:
             changes, result = build(view)
             authorize_changes(view, changes, caller.current_caller())
             check_operations_undisturbed(view, changes)
+            changes = with_preview_records(view, changes)
             results[:] = [result]
             return record_unapproved_changes(view, changes, caller.current_caller())
 

@@ -31,6 +31,8 @@ placement of volumes          see     -       see  -    /shoal/v1/cluster/volume
 pins of tasks                 see     -       see  -    /shoal/v1/cluster/pins
 stacks and their revisions    change  -       see  -    /shoal/v1/cluster/stacks /shoal/v1/stacks /shoal/v1/cluster/logs /dashboard/project
 variables of stacks           change  -       see  -    /shoal/v1/cluster/stacks/{name}/variables
+previews                      change  -       see  -    /shoal/v1/cluster/previews
+preview groups                see     -       see  -    /shoal/v1/cluster/preview-groups
 references to resources       see     -       see  -    /shoal/v1/cluster/references
 cluster changes and status    see     -       see  -    /shoal/v1/cluster/watch /shoal/v1/cluster/status
 registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry

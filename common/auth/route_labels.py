@@ -24,6 +24,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/metrics": "view metrics",
     "/migrate": "migrate the cluster state",
     "/node-data": "view which data a node holds",
+    "/preview-groups": "manage preview groups",
     "/project": "plan stacks",
     "/recover": "recover the cluster",
     "/imports": "import Docker Compose projects",

@@ -187,6 +187,13 @@ GET    /shoal/v1/cluster/nodes/{id}/absence                 view
 GET    /shoal/v1/cluster/pins                        deploy view         managers
 POST   /shoal/v1/cluster/pins                                            managers
 POST   /shoal/v1/cluster/pins/{name}                                     managers
+GET    /shoal/v1/cluster/preview-groups              deploy view         managers
+DELETE /shoal/v1/cluster/preview-groups/{name}                           managers
+GET    /shoal/v1/cluster/preview-groups/{name}       deploy view         managers
+POST   /shoal/v1/cluster/preview-groups/{name}                           managers
+GET    /shoal/v1/cluster/previews                    deploy view         managers
+DELETE /shoal/v1/cluster/previews/{name}             deploy              managers
+POST   /shoal/v1/cluster/previews/{name}             deploy              managers
 GET    /shoal/v1/cluster/receivers                                       managers
 POST   /shoal/v1/cluster/receivers                                       managers
 DELETE /shoal/v1/cluster/receivers/{name}                                managers

@@ -43,7 +43,7 @@ from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.state import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.version_skew import check_new_manager_features, check_release_supported
+from manager.validation.version_skew import check_new_manager_features, check_new_node_features
 
 RENEWAL_GRACE_PERIOD = timedelta(days=30)  # after this, an expired certificate is renewed only for a disconnected node
 RENEWAL_COMMIT_TIMEOUT = 3.0  # seconds a renewal waits for its commit
@@ -75,7 +75,7 @@ class NodeCertificateApi(Endpoints):
             )
         if body.availability not in ("active", "pause", "drain"):
             raise InvalidArgument(f"invalid Availability: {body.availability!r}: use active, pause or drain")
-        check_release_supported(body.hostname, body.features)
+        check_new_node_features(self._context.store.view(), body.hostname, body.features)
         if role == "manager":
             check_new_manager_features(self._context.store.view(), f"node {body.hostname}", body.features)
             if body.wants_store_check and self._context.store_location.is_etcd:

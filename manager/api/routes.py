@@ -25,6 +25,7 @@ from manager.api.networks import NetworksApi
 from manager.api.node_data import LeaveWarningsApi, NodeRemovalWarningsApi
 from manager.api.nodes import NodesApi
 from manager.api.ok_to_stop import NodeOkToStopApi
+from manager.api.previews import PreviewGroupsApi, PreviewsApi
 from manager.api.references import PruneCheckApi, ReferencesApi
 from manager.api.registry import RegistryApi
 from manager.api.repository_owner import RepositoryOwnerApi
@@ -76,6 +77,8 @@ def routes(context: Context) -> list[web.RouteDef]:
         StackBuildsApi,
         StackRemovalApi,
         StackVariablesApi,
+        PreviewsApi,
+        PreviewGroupsApi,
         StatusApi,
         NetworksApi,
         NetworkAttachmentsApi,

@@ -90,6 +90,23 @@ def check_managers_support(view: StoreView, field: str, label: str) -> None:
         )
 
 
+def check_nodes_support_previews(view: StoreView) -> None:
+    """Raise Conflict if a node would neither confine a preview's builds nor delete its data."""
+    nodes = [node.description for node in view.all(Node) if node.description.engine.engine_version]
+    if older := sorted(node.hostname for node in nodes if PREVIEWS not in node.features):
+        raise Conflict(
+            f"previews need all nodes upgraded, but an older release runs on {summarize_names(older)}: "
+            "run `shoal cluster upgrade`"
+        )
+
+
+def check_new_node_features(view: StoreView, hostname: str, features: Collection[str]) -> None:
+    """Raise Conflict if a node that wants to join is too old for this cluster."""
+    check_release_supported(hostname, features)
+    if PREVIEWS not in features and (groups := describe_objects(view, [PreviewGroup])):
+        raise Conflict(f"node {hostname} runs an older release that does not support {groups}: upgrade it first")
+
+
 def describe_unreadable_objects(view: StoreView, features: Collection[str]) -> str:
     """Describe the objects that a manager with only these features cannot read, such as "stored variables (shop)", or return ""."""
     return describe_objects(view, [kind for kind, feature, _ in GATED_KINDS if feature and feature not in features])

@@ -233,6 +233,8 @@ STORED: dict[str, Any] = {
     "stored notification receiver": common.model.receiver.Receiver,
     "stored web certificate": common.model.web.WebCertificate,
     "stored stack variables": common.model.StackVariables,
+    "stored preview": common.model.Preview,
+    "stored preview group": common.model.PreviewGroup,
     "stored slot pin": common.model.SlotPin,
     "stored volume placement": common.model.volume_placement.VolumePlacement,
     "stored backup target": common.model.target.BackupTarget,
