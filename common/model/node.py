@@ -89,6 +89,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `features`: see common/model/feature_gates.py.
     - `removed_volumes`: the IDs of the Volumes that it has removed or never had.
     - `volumes`: its volume names; None for an earlier release or if there are too many. `volume_stacks`: their stacks.
+    - `preview_volumes`: the names of its volumes and replicas that belong to previews, by preview ID.
     - `volume_fingerprints`: of each volume's driver options, by name (common/ids.py); None if not reported.
     - `volume_copies`: the lineage and epoch of its volumes and replicas, by name; None for an earlier release or if there are too many.
     - `backup_repositories`: the repositories that it hosts, by target name.
@@ -134,6 +135,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     removed_volumes: list[str] = []
     volumes: list[str] | None = None
     volume_stacks: list[str] = []
+    preview_volumes: dict[str, list[str]] = {}
     volume_fingerprints: dict[str, str] | None = field(name="VolumeMarks", default=None)
     volume_copies: dict[str, list[VolumeCopy]] | None = None
     backup_repositories: dict[str, HostedRepository] = {}

@@ -153,6 +153,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `image_copies`, `former_services`: see `Service`.
     - `fresh`: the container inherits nothing from its predecessor, as in scheduled runs.
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
+    - `preview_id`: the Preview that its service belongs to. The node labels the task's data with it.
     - `project_files`: the stack's generation of each project volume that it mounts.
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
     - `backend_ports`: its service's `listening_ports`. With `backend_ports_optional`, it need not open them to succeed.
@@ -185,6 +186,7 @@ class Task(Object, frozen=True, kw_only=True):
     image_copies: dict[str, str] | None = None
     former_services: tuple[tuple[str, int], ...] = ()
     fresh: bool = False
+    preview_id: str = ""
     inherited_hostname: str = ""
     route_ports: tuple[int, ...] = ()
     backend_ports: tuple[int, ...] = ()

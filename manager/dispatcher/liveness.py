@@ -27,6 +27,7 @@ from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
 from manager.dispatcher.sole_node import is_sole_node, sleep_between_checks, sleep_until_check_or_join
+from manager.state.preview_volumes import without_removed_previews
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.leadership import run_while_leader
 from manager.store.retry import commit_batch
@@ -151,14 +152,18 @@ class NodeLiveness:
             if hello.instance == node.instance:  # the same daemon has only reconnected
                 status = replace(status, shutdown=node.status.shutdown)
             guests = [guest for guest in node.attached_containers if guest.container_id in hello.attached_containers]
+            description = without_removed_previews(self._store.view(), hello.description)
             return replace(
-                node, description=hello.description, status=status, attached_containers=guests, instance=hello.instance
+                node, description=description, status=status, attached_containers=guests, instance=hello.instance
             )
 
         await self._node_updates.update(node_id, mark_ready)
 
     async def update_description(self, node_id: str, description: NodeDescription) -> None:
-        await self._node_updates.update(node_id, lambda node: replace(node, description=description))
+        def set_description(node: Node) -> Node:
+            return replace(node, description=without_removed_previews(self._store.view(), description))
+
+        await self._node_updates.update(node_id, set_description)
 
     async def record_shutdown(self, node_id: str, report: ShutdownReport) -> None:
         await self._node_updates.update(node_id, lambda node: with_shutdown_report(self._store.view(), node, report))

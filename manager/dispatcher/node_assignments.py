@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import labels_for_older_worker
 from common.model import (
     EPOCH,
@@ -19,6 +20,7 @@ from common.model import (
     Config,
     Network,
     Node,
+    Preview,
     RegistryContent,
     Secret,
     Service,
@@ -40,6 +42,7 @@ from common.model.feature_gates import (
     IMAGE_COPIES,
     PEER_LIVENESS,
     PORT_HOLDS,
+    PREVIEWS,
     RETAINED_DATA,
     SLOT_HOSTNAMES,
     STANDBY_IMAGES,
@@ -54,6 +57,7 @@ from manager.state.foreign_images import find_foreign_images
 from manager.state.holds import backend_ports, drains_connections, is_restoring_version_without_ports
 from manager.state.path_files import find_task_generations
 from manager.state.policy import must_reopen_ports
+from manager.state.previews import find_preview
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.state.standby import find_standby_groups
@@ -120,6 +124,7 @@ class NodeAssignments:
         self._supports_image_copies = IMAGE_COPIES in features
         self._supports_standby = STANDBY_IMAGES in features
         self._supports_host_paths = HOST_PATH_REPORTS in features
+        self._supports_previews = PREVIEWS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dependencies: dict[ObjectRef, frozenset[ObjectRef]] = {}  # what each sent object needs
@@ -328,12 +333,21 @@ class NodeAssignments:
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
+                preview_id=self._preview_id(view, service),
             )
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
             resolved = replace(resolved, spec=sent.spec)
+        if service is None and sent is not None:
+            resolved = replace(resolved, preview_id=sent.preview_id)
         return resolved
+
+    def _preview_id(self, view: StoreView, service: Service) -> str:
+        if not (self._supports_previews and view.count(Preview)):
+            return ""
+        preview = find_preview(view, service.spec.labels.get(STACK_LABEL, ""))
+        return preview.id if preview else ""
 
     def _with_backend_ports(self, view: StoreView, service: Service, task: Task) -> Task:
         ports = backend_ports(service)

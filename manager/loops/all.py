@@ -24,6 +24,7 @@ from manager.loops.node_waits import NodeWaitLoop
 from manager.loops.one_offs import OneOffGarbageCollector
 from manager.loops.ordered_stop import OrderedStopLoop
 from manager.loops.orphans import OrphanedTaskLoop
+from manager.loops.previews import PreviewRemovalLoop
 from manager.loops.reaper import TaskReaper
 from manager.loops.replicated import ReplicatedServiceLoop
 from manager.loops.restart import TaskRestartLoop
@@ -86,6 +87,7 @@ def create_control_loops(
         TaskReaper(),
         OneOffGarbageCollector(),
         StackGarbageCollector(),
+        PreviewRemovalLoop(),
         DeploymentLoop(),
         RootCARotationLoop(),
         NodeRoleChangeLoop(),

@@ -17,6 +17,7 @@ from common.model import (
     EPOCH,
     Cluster,
     Node,
+    Preview,
     RegistryBlob,
     RegistryManifest,
     Service,
@@ -39,7 +40,8 @@ TIMER_FIELDS: dict[type[Any], tuple[str, ...]] = {
     VolumePlacement: ("created_at", "since"),
     RegistryManifest: ("updated_at", "collection.unneeded_since"),
     RegistryBlob: ("idle_since",),
-    WebCertificate: ("updated_at",),
+    WebCertificate: ("updated_at", "ordered_at"),
+    Preview: ("deployed_at",),
     User: ("updated_at",),
 }
 _WATCHED_KINDS = {kind.__name__: kind for kind in TIMER_FIELDS if kind is not Task}

@@ -1,7 +1,7 @@
 """Deletes a stack's unused leftover networks, secrets and configs, and deletes the stack once it has no services.
 
 A Volume object is a request to remove the volumes of that name from all nodes. The object is deleted when every node has confirmed the
-removal, or when a service uses the name again.
+removal, or when a service uses the name again. The request for a preview's data is never canceled, and lasts as long as its record.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from common.compose.names import STACK_LABEL, anonymous_volume_pattern
-from common.model import Config, Network, Node, Secret, Service, Stack, Task, Volume
+from common.model import Config, Network, Node, Preview, Secret, Service, Stack, Task, Volume
+from common.preview_data import read_preview_id
 from manager.loops.base import Requeue, TaskEvent
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.slots import task_lifecycle_changed
@@ -85,6 +86,8 @@ def _relevant_node_fields(node: Node) -> object:
 
 def _is_removal_finished(view: StoreView, volume: Volume) -> bool:
     removed = all(volume.id in node.description.removed_volumes for node in view.all(Node))
+    if preview_id := read_preview_id(volume.spec.labels):
+        return removed and view.get(Preview, preview_id) is None
     stack = volume.spec.labels.get(STACK_LABEL, "")
     if volume.spec.name == anonymous_volume_pattern(stack):
         return removed or any(not service.pending_delete for service in view.find(Service, "stack", stack))

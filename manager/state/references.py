@@ -17,9 +17,10 @@ from typing import NamedTuple
 from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.compose.names import STACK_LABEL
-from common.model import Config, Network, Node, Secret, Service, ServiceSpec, Stack, Task, TaskSpec
+from common.model import Config, Network, Node, PreviewGroup, Secret, Service, ServiceSpec, Stack, Task, TaskSpec
 from common.specs.volume_names import SLOT_TEMPLATE
 from manager.state.lookup import redact_if_hidden
+from manager.state.preview_wildcards import preview_groups_by_wildcard
 from manager.state.scoped_view import view_for_caller
 from manager.state.slots import should_task_run, stable_spec_version
 from manager.state.volumes import mounted_volume_names
@@ -52,7 +53,7 @@ class ReferenceReason(StrEnum):
 class Reference(NamedTuple):
     """Names one holder of a resource. For a standalone container, `holder` is its node."""
 
-    holder: Service | Stack | Task | Node
+    holder: Service | Stack | Task | Node | PreviewGroup
     reason: ReferenceReason
     container_id: str = ""
 
@@ -79,6 +80,7 @@ def find_references(view: StoreView, kind: ResourceKind, name: str) -> list[Refe
         references += _network_attachments(view, name)
     if kind == "volume":
         references += _templated_volume_references(view, name)
+    references += (Reference(group, ReferenceReason.SPEC) for group in _referencing_groups(view, kind, name))
     listed_stacks = {reference.stack for reference in references}
     stacks = (stack for stack in _referencing_stacks(view, kind, name) if stack.spec.name not in listed_stacks)
     references += (Reference(stack, ReferenceReason.ROLLBACK) for stack in stacks)
@@ -90,7 +92,12 @@ def find_references(view: StoreView, kind: ResourceKind, name: str) -> list[Refe
 
 def is_tag_needed(view: StoreView, key: str) -> bool:
     """Return whether a service or a revision would run whichever image has the tag now. `key` is an `unpinned_tag_key`."""
-    return any(_service_references(view, key)) or bool(view.find(Stack, "rollback", key))
+    return bool(find_tag_references(view, key))
+
+
+def find_tag_references(view: StoreView, key: str) -> list[Reference]:
+    stacks = view.find(Stack, "rollback", key)
+    return [*_service_references(view, key), *(Reference(stack, ReferenceReason.ROLLBACK) for stack in stacks)]
 
 
 def referencing_services(references: Iterable[Reference], *reasons: ReferenceReason) -> list[Service]:
@@ -106,6 +113,9 @@ def describe_holder(view: StoreView, reference: Reference) -> str:
         case Stack() as stack:
             is_visible = view_for_caller(view, caller.current_caller()).get(Stack, stack.id)
             return f"stack {stack.spec.name}" if is_visible else "another stack"
+        case PreviewGroup() as group:
+            is_hidden = view_for_caller(view, caller.current_caller()).get(PreviewGroup, group.id) is None
+            return "a preview group" if is_hidden else f"preview group {group.spec.name}"
         case Task() as task:
             return redact_if_hidden(view, task, f"task {task.id}")
         case Node() as node:
@@ -127,6 +137,14 @@ def _service_references(view: StoreView, key: str) -> Iterator[Reference]:
     for service in view.find(Service, "rollback", key):
         if not service.pending_delete:
             yield Reference(service, ReferenceReason.ROLLBACK)
+
+
+def _referencing_groups(view: StoreView, kind: ResourceKind, name: str) -> Iterator[PreviewGroup]:
+    """Yield the preview groups whose password or wildcard certificate this is."""
+    if kind == "secret":
+        yield from (group for group in view.all(PreviewGroup) if group.spec.basic_auth_secret == name)
+    elif kind == "certificate" and (holder := preview_groups_by_wildcard(view).get(name)):
+        yield holder
 
 
 def _network_attachments(view: StoreView, id: str) -> Iterator[Reference]:

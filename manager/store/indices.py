@@ -19,8 +19,8 @@ from common.model import (
     Config,
     Network,
     Node,
-    Preview,
     PortConfig,
+    Preview,
     RegistryBlob,
     RegistryContent,
     RegistryManifest,
@@ -88,7 +88,7 @@ def _name_keys(object: Any) -> Iterable[str]:
     return (name,) if name else ()
 
 
-def _pending_delete_keys(object: Service | Network | Secret | Config) -> Iterable[str]:
+def _pending_delete_keys(object: Service | Network | Secret | Config | Preview) -> Iterable[str]:
     return ("true",) if object.pending_delete else ()
 
 
@@ -369,7 +369,10 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda placement: ("true",) if len(placement.replicas) < placement.spec.copies else ()
         ),
     },
-    Preview: {"group": _index_on("spec")(lambda preview: (preview.spec.group,))},
+    Preview: {
+        "group": _index_on("spec")(lambda preview: (preview.spec.group,)),
+        "pending_delete": _PENDING_DELETE_INDEX,
+    },
     SlotPin: {
         "service": _index_on("service_name")(lambda pin: _optional_key(pin.service_name)),
         "stack": _index_on("stack")(lambda pin: _optional_key(pin.stack)),

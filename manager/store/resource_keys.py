@@ -89,9 +89,20 @@ def revision_image_keys(revision: Revision) -> Iterator[str]:
     for name, service in revision.project.get("services", {}).items():
         is_pinned = name in revision.images and bool(revision.images[name].digest)
         yield from _image_keys(str(service.get("image") or ""), is_pinned)
-        for volume in service.get("volumes") or ():
-            if isinstance(volume, dict) and (image := _declared_mount_image(volume)):
-                yield from _image_keys(image)
+        for image in _declared_mount_images(service):
+            yield from _image_keys(image)
+
+
+def revision_image_names(revision: Revision) -> Iterator[str]:
+    for service in revision.project.get("services", {}).values():
+        yield str(service.get("image") or "")
+        yield from _declared_mount_images(service)
+
+
+def _declared_mount_images(service: dict[str, Any]) -> Iterator[str]:
+    for volume in service.get("volumes") or ():
+        if isinstance(volume, dict) and (image := _declared_mount_image(volume)):
+            yield image
 
 
 def _declared_mount_image(mount: dict[str, Any]) -> str:

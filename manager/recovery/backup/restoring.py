@@ -19,6 +19,7 @@ from common.ids import random_object_id
 from common.model import Cluster, Node, Volume, VolumePlacement
 from common.model.cluster_backups import BACKUP_ID_SEPARATOR, BackupBranch
 from common.model.node import ManagerStatus
+from common.preview_data import read_preview_id
 from common.protocol.cluster_backup import ClusterBackupContent, RecoveredData, pack_backup
 from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca
@@ -119,7 +120,8 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
     yield from (
         PutObject(replace(placement, unverified=True, pending_removal=False)) for placement in view.all(VolumePlacement)
     )
-    yield from map(DeleteObject, view.all(Volume))  # these removal requests may have been canceled since
+    # Removal requests may have been canceled since, except for those of previews.
+    yield from (DeleteObject(request) for request in view.all(Volume) if not read_preview_id(request.spec.labels))
     nodes = {node.id: replace(node, description=replace(node.description, from_backup=True)) for node in view.all(Node)}
     local = nodes.pop(node_id, None) or new_manager_node(node_id)
     for node in nodes.values():
