@@ -103,6 +103,12 @@ class DaemonClient:
                 if unread := self._prefetched.pop(target, None):
                     unread.connection.close()
 
+    def discard_prefetched(self) -> None:
+        """Drop the unread responses, after a wait has made them stale."""
+        for unread in self._prefetched.values():
+            unread.connection.close()
+        self._prefetched.clear()
+
     def delete(self, path: str, **query: Any) -> Any:
         return self._request_json("DELETE", path, query, None)
 

@@ -16,12 +16,19 @@ from cli.compose.diagnostics import (
     warn_scale_ignored,
     warn_unset_variable,
 )
+from cli.escape import echo
 from common.compose.dependency_graph import parse_depends_on
 from common.compose.import_choice import ASK_ABOUT_IMPORT
 from common.compose.keys import require_compose_map
 from common.compose.service_names import cluster_service_name
 from common.compose.values import as_bool, as_str_list
-from common.compose.variables import COMMIT_VARIABLE, StoredVariables, project_variables, stored_compose_files
+from common.compose.variables import (
+    COMMIT_VARIABLE,
+    SELECTION_VARIABLES,
+    StoredVariables,
+    project_variables,
+    stored_compose_files,
+)
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import (
     MergedComposeFiles,
@@ -110,6 +117,7 @@ class ProjectLoader:
     def __init__(self, options: ComposeProjectOptions, shell: Mapping[str, str] = os.environ) -> None:
         env_files = options.env_files or map(str.strip, shell.get("COMPOSE_ENV_FILES", "").split(","))
         self._options = options._replace(env_files=[*filter(None, env_files)])
+        self._env_file_flags = options.env_files
         self._shell = shell
         self._reader = ProjectFileReader()
         self._name = options.name
@@ -120,7 +128,19 @@ class ProjectLoader:
         loader = copy(self)
         loader._name = self.find_name()
         loader._stored = stored
+        if stored.preview_group:
+            loader._ignore_local_values()
         return loader
+
+    def _ignore_local_values(self) -> None:
+        from cli.compose.committed_files import CommittedFileReader  # other stacks start faster
+
+        for name in (*SELECTION_VARIABLES, "COMPOSE_ENV_FILES"):
+            if self._shell.get(name):
+                echo(f"Ignoring {name} in the shell: a preview gets its variables from its group", err=True)
+        self._shell = {}
+        self._options = self._options._replace(env_files=self._env_file_flags)
+        self._reader = CommittedFileReader(self._reader, self._stored.preview_group)
 
     def with_services(self, names: Sequence[str]) -> ProjectLoader:
         """Return a loader that selects these services, and so enables their profiles."""
@@ -178,12 +198,17 @@ class ProjectLoader:
             compose = apply_scale_overrides(compose, options.scales)
             ignore_orphans = as_bool(compose.env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
             only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
+            if compose.preview_group:
+                from common.composefile.preview_variables import check_preview_variables  # other stacks start faster
+
+                check_preview_variables(compose)
         return ComposeProject(
             _validate_project_name(compose.name),
             compose.with_selection(only) if only else compose,
             only,
             inactive,
-            keep_orphans=not options.name and _is_named_after(compose.name, compose.directory),
+            keep_orphans=not (options.name or compose.preview_group)
+            and _is_named_after(compose.name, compose.directory),
             files=self.find_files(),
             files_source=files_source,
             options=options,
@@ -194,7 +219,7 @@ class ProjectLoader:
         """Return the files that define the project, without parsing the compose files."""
         paths, _ = self._find_compose_files()
         directory = project_directory(paths, self._options.directory)
-        env_files = self._options.env_files or default_env_files(directory, self._shell)
+        env_files = self._options.env_files or default_env_files(self._reader, directory, self._shell)
         return ProjectFiles.from_paths(directory, [*paths, *env_files])
 
     @reporting_compose_errors()

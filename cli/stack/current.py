@@ -11,15 +11,16 @@ from cli.compose.find import (
     EXIT_NO_COMPOSE_FILE,
     ComposeProject,
     ComposeProjectOptions,
+    ProjectLoader,
     defined_service_names,
     load_compose_project,
     project_name,
 )
 from cli.names.services import Service, ServiceOrStackMatch, compose_service_name
 from cli.session import CliSession
-from cli.stack.checkout.variables import load_stack_project
 from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.options import project_options_from
+from cli.stack.previews import fetch_variables_for_deploy
 from common.compose.names import STACK_LABEL
 
 
@@ -54,7 +55,10 @@ def match_current_project(session: CliSession, missing: str) -> ServiceOrStackMa
 def load_current_project(session: CliSession, names: Sequence[str] = (), *, offline: bool = False) -> ComposeProject:
     """Load the project, with the services `names` and their dependencies selected. `offline` omits the stored variables."""
     options = project_options_from(session, {"names": names})
-    return load_compose_project(options) if offline else load_stack_project(session.client, options)
+    if offline:
+        return load_compose_project(options)
+    loader = ProjectLoader(options)
+    return loader.with_stored(fetch_variables_for_deploy(session.client, loader.find_name())).load()
 
 
 def find_project_services(

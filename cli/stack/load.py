@@ -8,11 +8,13 @@ from contextlib import redirect_stderr
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
+from cli.api.errors import CliError
 from cli.compose.find import ComposeProject, ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.session import CliSession
-from cli.stack.checkout.variables import fetch_stored_variables, warn_about_env_files
+from cli.stack.checkout.variables import warn_about_env_files
 from cli.stack.confirm.announce import announce_target
+from cli.stack.previews import fetch_variables_for_deploy
 from common.fs.local_git import describe_unreadable_repository
 
 if TYPE_CHECKING:
@@ -29,7 +31,9 @@ def load_and_announce_project(
     session: CliSession, loader: ProjectLoader, server_env: ServerEnvFiles | None = None
 ) -> ComposeProject:
     """Load the project, and announce its target before any warnings about its files. Raises CliError."""
-    stored = fetch_stored_variables(session.client, loader.find_name())
+    stored = fetch_variables_for_deploy(session.client, loader.find_name())
+    if server_env and stored.preview_group:
+        raise CliError("a preview cannot take over another project's data: omit --import")
     loader = loader.with_stored(server_env.read(stored) if server_env else stored)
     warnings = io.StringIO()
     try:

@@ -19,13 +19,14 @@ from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.directory_record import record_directory
 from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding
-from cli.stack.checks.registry import CHECKS, Check
+from cli.stack.checks.registry import CHECKS, PREVIEW_CHECKS, Check
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
 from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
 from cli.stack.commit.request import with_notes
 from cli.stack.confirm.confirmation import Confirmation, list_notes, report_preview
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack, Forecast
+from cli.stack.previews import register_preview
 from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
@@ -51,9 +52,10 @@ class Deploy:
         self._node = node
         self._images = images
         self._options = options or CommitOptions()
-        self._checks = checks
+        self._is_preview = bool(project.compose.preview_group)
+        self._checks = [check for check in checks if check in PREVIEW_CHECKS or not self._is_preview]
         self._findings: list[Finding] = []
-        self.confirmation = confirmation or Confirmation(yes=project.is_confirmed)
+        self.confirmation = confirmation or Confirmation(yes=project.is_confirmed or self._is_preview)
 
         self._checkout = Checkout(project)
         self._stack = self._read_stack()
@@ -75,6 +77,8 @@ class Deploy:
 
     def confirm(self, find_more: Callable[[], list[Finding]] = list) -> None:
         """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have stopped it."""
+        if self._is_preview and self._stack.sent_project:  # its conflicts come before any registration or build
+            self._sender.preview(self._images.predict(), resolves_images=False)
         findings = self.check()
         self.confirmation.raise_if_stopped(findings)
         findings = [*findings, *find_more()]
@@ -86,6 +90,7 @@ class Deploy:
         if self._options.one_off is None and "Source" not in fields:
             fields["Source"] = self._checkout.source  # the user may commit during the build
 
+        register_preview(self._node.client, self._checkout.project)
         has_waited = self._images.has_pending_builds or self.confirmation.has_asked
         images = self._images.build()
         if has_waited and self._stack.path_plan:

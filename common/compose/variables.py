@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from common.compose.ciphertext import has_ciphertext
 from common.errors import InvalidArgument
+from common.previews import PREVIEW_HOST_VARIABLE
 
 if TYPE_CHECKING:
     from common.responses.variables import StoredVariablesJson
@@ -87,6 +88,9 @@ class StoredVariables(NamedTuple):
     - `unstorable`: by env file, the server's variables that `up --import` skips. Only the client fills it in.
     - `empty_files`: the env files that were imported without variables. It is None while a manager runs a version before 0.6.0.
     - `revision_id`: identifies the revision that `local_digests` and `deployed` describe. Managers before 0.6.0 send none.
+    - `preview_group`: set if the stack is a preview, whose `values` then include the inherited ones.
+    - `is_preview_group`: the name is that of a group, and not of a stack.
+    - `is_preview_removing`: the response describes a former preview of this name, which is being removed.
     """
 
     values: Mapping[str, str] = {}
@@ -101,6 +105,9 @@ class StoredVariables(NamedTuple):
     unstorable: Mapping[str, Mapping[str, str]] = {}
     empty_files: Sequence[str] | None = None
     revision_id: str | None = None
+    preview_group: str = ""
+    is_preview_group: bool = False
+    is_preview_removing: bool = False
 
     @classmethod
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:
@@ -118,6 +125,9 @@ class StoredVariables(NamedTuple):
             empty_files=body.get("EmptyFiles"),
             revision_id=body.get("RevisionID"),
             unused=UnusedVariables(body.get("Unused", ()), body.get("EnvFiles", {})),
+            preview_group=body.get("PreviewGroup", ""),
+            is_preview_group=body.get("IsPreviewGroup", False),
+            is_preview_removing=body.get("IsPreviewRemoving", False),
         )
 
     def to_json(self) -> StoredVariablesJson:
@@ -134,7 +144,15 @@ class StoredVariables(NamedTuple):
             "RevisionID": self.revision_id,
             "Unused": self.unused.keys,
             "EnvFiles": self.unused.files,
+            "PreviewGroup": self.preview_group,
+            "IsPreviewGroup": self.is_preview_group,
+            "IsPreviewRemoving": self.is_preview_removing,
         }
+
+    @property
+    def private_values(self) -> list[str]:
+        """The values that a plan has to mask."""
+        return [value for key, value in self.values.items() if key != PREVIEW_HOST_VARIABLE]
 
     def with_records_of(self, newer: StoredVariables) -> StoredVariables:
         """Return these values, with the description of the deployed revision from `newer`."""

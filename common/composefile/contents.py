@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection, Iterator
 from typing import Any
 
@@ -11,6 +10,7 @@ from common.compose.errors import ComposeError
 from common.compose.names import EXTENSION_KEY, is_external_resource
 from common.compose.values import as_list, as_str
 from common.composefile.load import MergedComposeFiles
+from common.composefile.reader import read_limited_bytes
 from common.limits import MAX_USER_FILE_SIZE
 
 Contents = dict[str, dict[str, bytes]]  # "secrets" or "configs" → name → data
@@ -65,7 +65,7 @@ def _is_missing(entry: dict[str, Any], compose: MergedComposeFiles) -> bool:
     return (
         variable not in compose.env
         if variable
-        else isinstance(path, str) and not os.path.exists(compose.resolve_path(path))
+        else isinstance(path, str) and not compose.reader.has_value_file(compose.resolve_path(path))
     )
 
 
@@ -94,9 +94,9 @@ def _read_data(compose: MergedComposeFiles, section: str, name: str) -> bytes:
     if entry.get("file") is None:
         raise ComposeError(where, "file, environment, content or external is required")
     path = as_str(entry["file"], f"{where}.file")
+    read = compose.reader.read_secret_file if section == "secrets" else read_limited_bytes
     try:
-        with open(compose.resolve_path(path), "rb") as file:
-            data = file.read(MAX_USER_FILE_SIZE + 1)
+        data = read(compose.resolve_path(path))
     except OSError as error:
         raise ComposeError(where, f"cannot read {path}: {error.strerror or error}", at=f"{where}.file") from None
     if len(data) > MAX_USER_FILE_SIZE:

@@ -15,6 +15,7 @@ from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import MergedComposeFiles
 from common.composefile.project_variables import env_file_name
 from common.errors import InvalidArgument
+from common.fs.textfiles import non_comment_lines
 from common.notation.pairs import collect_environment, collect_labels
 
 Entry = dict[str, Any]
@@ -66,7 +67,9 @@ def read_env_files(
             values = parse_env_file(file, compose, scope, earlier, on_unset) if file.is_read else {}
         except (ValueError, InvalidArgument) as error:
             message = str(error)
-            if compose.variables.stored.values and not os.path.exists(file.path):
+            if compose.preview_group and not compose.reader.has_value_file(file.path):
+                message += f": store values for previews with `shoal env import --as {file.name} -p {compose.preview_group} FILE`"
+            elif compose.variables.stored.values and not os.path.exists(file.path):
                 message += f": restore it, or store it with `shoal env import --as {file.name} -p {compose.name} FILE`"
             raise ComposeError(where, message, at=f"{where}.env_file") from None
         if file.is_imported:  # losing a variable that imports skip would restart the service
@@ -87,6 +90,9 @@ def parse_env_file(
     """Return the variables in the checkout's file. Raises ValueError, InvalidArgument."""
     if file.recorded is not None:
         return file.recorded
+    if file.is_raw and compose.preview_group:
+        lines = [line for _, line in non_comment_lines(compose.reader.read_text(file.path))]
+        return as_labels(collect_environment((), lines, compose.env), file.name)
     if file.is_raw:
         return as_labels(collect_environment([file.path], (), compose.env), file.name)
     return parse_dotenv(compose.reader.read_text(file.path), file.path, scope, earlier, on_unset)
@@ -141,7 +147,7 @@ def _find_env_files(name: str, compose: MergedComposeFiles, inherited: Collectio
             raise ComposeError(f"{where}.format", f"unknown format {form!r}: use raw, or remove the key")
         written = as_str(entry.get("path"), where)
         path = compose.resolve_path(written)
-        exists = recorded.get(written) is not None or os.path.exists(path)
+        exists = recorded.get(written) is not None or compose.reader.has_value_file(path)
         is_required = as_bool(entry.get("required", True), f"{where}.required")
         is_required = is_required and name not in compose.unselected_services
         file = written if written in recorded else env_file_name(path, compose.directory)

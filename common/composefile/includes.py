@@ -15,8 +15,9 @@ from common.compose.keys import check_compose_keys, require_compose_map
 from common.compose.names import SECTIONS
 from common.compose.values import as_key_value_map, as_list, as_str, as_str_list
 from common.composefile.budget import ComposeExpansionBudget
-from common.composefile.dotenv import read_dotenv
+from common.composefile.dotenv import parse_dotenv
 from common.composefile.merge import merge_compose_maps
+from common.composefile.reader import ProjectFileReader
 from common.limits import MAX_COMPOSE_DEPTH
 from common.text.suggest import did_you_mean
 
@@ -31,6 +32,7 @@ class IncludeResolver:
     def __init__(
         self,
         read: DocumentReader,
+        files: ProjectFileReader,
         env: Mapping[str, str],
         directory: str,
         budget: ComposeExpansionBudget,
@@ -43,6 +45,7 @@ class IncludeResolver:
             budget,
             file_chain,
         )
+        self._files = files
         self.env_files: dict[str, dict[str, str]] = {}  # the variables that included projects got from each file
         self.contents: dict[str, str] = {}  # by "secrets.NAME" or "configs.NAME", what only those files provide
 
@@ -82,14 +85,14 @@ class IncludeResolver:
             os.path.join(self._directory, path) for path in as_str_list(config.get("env_file"), f"{where}.env_file")
         ]
         env: dict[str, str] = {}
-        for file in files or filter(os.path.exists, [os.path.join(directory, ".env")]):
+        for file in files or filter(self._files.has_value_file, [os.path.join(directory, ".env")]):
             earlier = env
-            env = read_dotenv(file, self._env, earlier, budget=self._budget)
+            env = earlier | parse_dotenv(self._files.read_text(file), file, self._env, earlier, budget=self._budget)
             self.env_files[file] = {name: value for name, value in env.items() if earlier.get(name) != value}
         env |= self._env
         merged: Content = {}
         for path in paths:
-            resolver = IncludeResolver(self._read, env, directory, self._budget, (*self._file_chain, path))
+            resolver = IncludeResolver(self._read, self._files, env, directory, self._budget, (*self._file_chain, path))
             for content in self._read(path, env):
                 merged = merge_compose_maps(merged, resolver.resolve(content))
             self.env_files |= resolver.env_files
@@ -140,7 +143,7 @@ class IncludeResolver:
     def _load_base_service(self, name: str, file: str, where: str) -> Any:
         path, chain = self._enter_file(file, where)
         directory = os.path.dirname(path)
-        resolver = IncludeResolver(self._read, self._env, directory, self._budget, chain)
+        resolver = IncludeResolver(self._read, self._files, self._env, directory, self._budget, chain)
         for content in self._read(path, self._env):
             services = content.get("services")
             if isinstance(services, dict) and isinstance(services.get(name), dict):

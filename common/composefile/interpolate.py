@@ -38,14 +38,18 @@ def interpolate(
     path: str = "",
     *,
     strict: bool = False,
+    defers_required: bool = False,
     on_unset: UnsetCallback = ignore_unset_variable,
     budget: ComposeExpansionBudget | None = None,
 ) -> Any:
     """Return `value` with variables replaced in all of its strings. Raises ComposeError.
 
-    With `strict`, a stray dollar sign is an error, as in `docker stack`.
+    With `strict`, a stray dollar sign is an error, as in `docker stack`. With `defers_required`, an unset ${NAME:?} is passed to
+    `on_unset` instead of being an error.
     """
-    return _Interpolator(env, strict, on_unset, budget or ComposeExpansionBudget()).substitute(value, path)
+    return _Interpolator(env, strict, defers_required, on_unset, budget or ComposeExpansionBudget()).substitute(
+        value, path
+    )
 
 
 def referenced_variables(value: Any) -> set[str]:
@@ -117,6 +121,7 @@ def escape_dollars(value: Any) -> Any:
 class _Interpolator(NamedTuple):
     env: Mapping[str, str]
     strict: bool
+    defers_required: bool
     on_unset: UnsetCallback
     budget: ComposeExpansionBudget
 
@@ -168,6 +173,8 @@ class _Interpolator(NamedTuple):
             return self._expand(rest, path, depth + 1) if is_set else ""
         if is_set:
             return self.budget.add_substitution(value or "", path)
+        if operator.endswith("?") and value is None and self.defers_required:
+            return self._lookup(name, path)
         fallback = self._expand(rest, path, depth + 1)
         if operator.endswith("?"):
             raise ComposeError(path, f"required variable {name} is missing a value: {fallback or 'set it'}")

@@ -91,6 +91,11 @@ class MergedComposeFiles:
         self._files = files
         self._ignored = ignored
 
+    @property
+    def preview_group(self) -> str:
+        """The group of the stack that the files were loaded for, or "" if that is not a preview."""
+        return self.variables.stored.preview_group
+
     def with_services(self, services: dict[str, dict[str, Any]]) -> MergedComposeFiles:
         return self.with_sections(services=services)
 
@@ -142,7 +147,8 @@ class MergedComposeFiles:
 
     @property
     def warnings(self) -> list[str]:
-        locations = {var.name: var.location for var in reversed(self.unset)}
+        unset = () if self.preview_group else self.unset  # a preview rejects those that matter
+        locations = {var.name: var.location for var in reversed(unset)}
         return [
             *(unset_variable_warning(name, locations[name]) for name in reversed(locations)),
             *(
@@ -209,6 +215,7 @@ def load_compose(
                 file.content,
                 env,
                 strict=not compose_mode,
+                defers_required=bool(project_variables.stored.preview_group),  # see preview_variables.py
                 on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )
@@ -231,7 +238,7 @@ def load_compose(
     with _locate_errors(files):
         if compose_mode:
             env = {**env, "COMPOSE_PROJECT_NAME": name or _project_name(files, env, directory)}
-        resolver = IncludeResolver(read, env, directory, budget)
+        resolver = IncludeResolver(read, reader, env, directory, budget)
         for file in files:
             merged = merge_compose_maps(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)

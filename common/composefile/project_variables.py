@@ -36,19 +36,23 @@ def read_project_variables(
 ) -> ProjectVariables:
     """Combine the stored and shell variables with `env_files`, or else with the directory's .env. Raises InvalidArgument."""
     shared = project_variables(stored.values)
-    outranking = shell if env_files else {**shared, **shell}
+    # A preview's stored variables outrank every file.
+    has_overriding_files = bool(env_files) and not stored.preview_group
+    outranking = shell if has_overriding_files else {**shared, **shell}
     values: dict[str, str] = {}
     files = {}
-    for path in env_files or default_env_files(directory, shell):
+    for path in env_files or default_env_files(reader, directory, shell):
         file = env_file_name(path, directory)
         imported = variables_of_file(stored.values, file) if env_files else {}
         values |= imported
-        if not (imported or stored.has_empty_file(file)) or os.path.exists(path):
+        if not (imported or stored.has_empty_file(file)) or reader.has_value_file(path):
             own = parse_dotenv(reader.read_text(path), path, outranking, {**shared, **values}, on_unset)
             files[path] = [name for name, value in own.items() if value]
             values |= own
+        if stored.preview_group:
+            values |= imported
 
-    if env_files:
+    if has_overriding_files:
         return ProjectVariables(VariableLayers(stored=shared, env_files=values, shell=shell), files, stored)
     return ProjectVariables(VariableLayers(dotenv=values, stored=shared, shell=shell), files, stored)
 
@@ -60,7 +64,7 @@ def env_file_name(path: str, directory: str) -> str:
     return to_posix_path(os.fsencode(path).decode(errors="replace"))
 
 
-def default_env_files(directory: str, shell: Mapping[str, str]) -> list[str]:
+def default_env_files(reader: ProjectFileReader, directory: str, shell: Mapping[str, str]) -> list[str]:
     path = os.path.join(directory, ".env")
     is_disabled = as_bool(shell.get("COMPOSE_DISABLE_ENV_FILE"), "COMPOSE_DISABLE_ENV_FILE")
-    return [path] if os.path.isfile(path) and not is_disabled else []
+    return [path] if os.path.isfile(path) and not is_disabled and reader.has_value_file(path) else []

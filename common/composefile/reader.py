@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 from common.composefile.document import YamlDocument, parse_yaml_documents
@@ -17,6 +18,14 @@ class ProjectFileReader:
         self._texts: dict[str, str] = {}
         self._documents: dict[str, list[YamlDocument]] = {}
 
+    def has_value_file(self, path: str) -> bool:
+        """Return whether an env file or a secret's file is available."""
+        return os.path.exists(path)
+
+    def read_secret_file(self, path: str) -> bytes:
+        """Raises OSError too."""
+        return read_limited_bytes(path)
+
     def read_text(self, path: str) -> str:
         if path not in self._texts:
             self._texts[path] = _read(path)
@@ -27,6 +36,12 @@ class ProjectFileReader:
             if path not in self._documents:
                 self._documents[path] = parse_yaml_documents(self.read_text(path), path)
         return [document for path in paths for document in self._documents[path]]
+
+
+def read_limited_bytes(path: str) -> bytes:
+    """Read enough of a file to tell whether it exceeds the size limit. Raises OSError."""
+    with open(path, "rb") as file:
+        return file.read(MAX_USER_FILE_SIZE + 1)
 
 
 def _read(path: str) -> str:

@@ -14,6 +14,7 @@ class VariableJson(TypedDict):
     By: str
     At: Timestamp
     Unapplied: NotRequired[bool]
+    InheritedFrom: NotRequired[str]  # the group of a preview
 
 
 class StoredVariablesJson(TypedDict):
@@ -31,3 +32,6 @@ class StoredVariablesJson(TypedDict):
     EmptyFiles: NotRequired[Sequence[str] | None]
     RevisionID: NotRequired[str | None]
     EnvFiles: NotRequired[Mapping[str, bool]]
+    PreviewGroup: NotRequired[str]
+    IsPreviewGroup: NotRequired[bool]
+    IsPreviewRemoving: NotRequired[bool]

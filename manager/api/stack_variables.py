@@ -12,7 +12,7 @@ from common.api import http
 from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.compose.names import check_stack_name
-from common.compose.variables import project_variables, split_variable_key, variable_key
+from common.compose.variables import plain_key, project_variables, split_variable_key, variable_key
 from common.errors import NotFound, Unavailable
 from common.model.variables import StoredVariable, VariablesUpdate
 from common.protocol.editable_revision import EditableRevision
@@ -26,6 +26,7 @@ from manager.stacks.editable_revision import describe_editable_revision
 from manager.stacks.revisions import find_stack, get_stack_revision, unseal_templates
 from manager.stacks.unused_variables import find_unused_in_stack
 from manager.stacks.variables import find_stack_variables, read_variable_set, store_variable_set, update_variables
+from manager.state.previews import find_group_of_stack
 from manager.store.base import Change, StoreView
 from manager.validation.confinement import check_stack_access
 
@@ -42,11 +43,23 @@ class StackVariablesApi(Endpoints):
 
     async def list_names(self, request: web.Request) -> web.Response:
         stack = _accessible_stack(request)
-        record = find_stack_variables(self._context.view, stack)
-        if record is None:
+        view = self._context.view
+        record = find_stack_variables(view, stack)
+        group = find_group_of_stack(view, stack)
+        if record is None and group is None:
             return http.json_response([])
-        unapplied = find_unapplied_variables(self._context.view, stack, self._context.vault)
-        return http.json_response([_variable_json(variable, unapplied) for variable in record.variables])
+
+        unapplied = {*map(plain_key, find_unapplied_variables(view, stack, self._context.vault))}
+        listed: dict[str, VariableJson] = {}
+        if group and (shared := find_stack_variables(view, group.spec.name)):
+            for variable in shared.variables:
+                listed[plain_key(variable.key)] = {
+                    **_variable_json(variable, unapplied),
+                    "InheritedFrom": group.spec.name,
+                }
+        for variable in record.variables if record else ():
+            listed[plain_key(variable.key)] = _variable_json(variable, unapplied)
+        return http.json_response([*listed.values()])
 
     async def read_values(self, request: web.Request) -> web.Response:
         """Return the project variables by name, or with `files=1` a StoredVariables. A deploy needs them to load its files."""
@@ -100,5 +113,5 @@ def _variable_json(variable: StoredVariable, unapplied: Collection[str]) -> Vari
         "File": file,
         "By": variable.author,
         "At": timestamp_json(variable.at),
-        "Unapplied": key in unapplied,
+        "Unapplied": plain_key(key) in unapplied,
     }

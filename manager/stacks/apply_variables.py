@@ -25,6 +25,7 @@ from manager.stacks.serving import find_running_source
 from manager.stacks.translate import prepare_deployment
 from manager.stacks.unused_variables import find_unused_variables
 from manager.stacks.variable_scope import find_variable_scope, with_current_scope
+from manager.stacks.variable_set import VariableSet
 from manager.stacks.variable_templates import (
     CheckoutRequired,
     TemplateChange,
@@ -35,7 +36,7 @@ from manager.stacks.variable_templates import (
     with_stored_values,
 )
 from manager.stacks.variables import (
-    VariableSet,
+    read_inherited_variables,
     read_stored_variables,
     read_variable_set,
     store_variable_set,
@@ -43,6 +44,7 @@ from manager.stacks.variables import (
 )
 from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
+from manager.state.previews import find_preview_group
 from manager.state.progress_lookup import find_running_revision, progress_in_revision
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
@@ -81,9 +83,14 @@ def plan_apply_variables(
     view: StoreView, name: str, update: VariablesUpdate, vault: Vault, author: str
 ) -> PlannedDeploy:
     """Plan storing the update, and updating the services that any stored variable changes. Raises Conflict, InvalidArgument, NotFound."""
+    if find_preview_group(view, name):
+        raise Conflict(
+            f"{name} is a preview group: store its variables without --apply, and run `shoal env apply -p {name}-NUMBER`"
+        )
     before = read_variable_set(view, name, vault)
     variables = update_variables(name, before, update)
     storing = store_variable_set(view, name, variables, vault, author)
+    variables = variables.without_inherited().layer_over(read_inherited_variables(view, name, vault))
     stack = find_stack(view, name)
     if stack is None or not stack.revisions:
         raise CheckoutRequired(f"stack {name} has no revision to apply variables to")

@@ -16,13 +16,14 @@ from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.stale_deploy import identify_revision
 from manager.stacks.variable_scope import find_variable_scope, find_variables_record, list_inherited_names
 from manager.stacks.variables import read_stored_variables, read_variable_set
+from manager.state.previews import find_group_of_stack, find_preview, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 from manager.validation.version_skew import find_outdated_manager
 
 
 def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> StoredVariables:
-    values, expressions, empty_files = read_variable_set(view, name, vault)
+    variables = read_variable_set(view, name, vault)
     scope = find_variable_scope(view, name, vault)
     services = [*scope.withheld, *scope.excluded]
     templates = {}
@@ -31,11 +32,13 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         templates = unseal_templates(stack, stack.current_revision, vault)
 
     record = find_variables_record(view, name)
-    shared = project_variables(values)
+    shared = project_variables(variables.values)
     inherited = {service: list_inherited_names(scope, service, shared) for service in services}
-    references = {key: [*expression.references.values()] for key, expression in expressions.items()}
+    references = {key: [*expression.references.values()] for key, expression in variables.expressions.items()}
+    group = find_group_of_stack(view, name)
+    preview = find_preview(view, name)
     return StoredVariables(
-        values,
+        variables.values,
         inherited=None if find_outdated_manager(view, ENV_FILES) else inherited,
         local_digests=_digest_local_values(name, templates.values()),
         deployed={key: describe_sources(template) for key, template in templates.items()},
@@ -43,8 +46,11 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         unset_at_removal=record.unset_at_removal if record else (),
         shared_with=[*scope.withheld] if scope.is_shared else None,
         references=None if find_outdated_manager(view, VARIABLE_REFERENCES) else references,
-        empty_files=None if find_outdated_manager(view, EMPTY_ENV_FILES) else empty_files,
+        empty_files=None if find_outdated_manager(view, EMPTY_ENV_FILES) else variables.empty_files,
         revision_id=identify_revision(stack),
+        preview_group=group.spec.name if group else "",
+        is_preview_group=find_preview_group(view, name) is not None,
+        is_preview_removing=preview is not None and preview.pending_delete,
     )
 
 

@@ -27,7 +27,7 @@ from manager.stacks.rotated_values import (
     with_untracked_secrets,
 )
 from manager.stacks.variable_templates import find_differences, find_stored_values, find_used_values
-from manager.stacks.variables import read_stored_variables, store_variables
+from manager.stacks.variables import read_stored_variables, store_variables, with_restorable_values
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
@@ -40,6 +40,7 @@ class RollbackVariables:
         self._stack = stack
         self._vault = vault
         self._number = target.number
+        self._deployed_at = target.at
         self._stored = read_stored_variables(view, stack.spec.name, vault)
         self._target = deployment_from_revision(stack, target, vault, author)
         self._current = deployment_from_revision(stack, stack.current_revision, vault, author)
@@ -143,7 +144,7 @@ class RollbackVariables:
                 restored[key] = earlier[name]
             else:
                 restored.pop(key, None)
-        return restored
+        return with_restorable_values(self._view, self._stack.spec.name, restored, self._deployed_at, self._vault)
 
 
 def with_restored_values(plan: DeployPlan, names: list[str]) -> DeployPlan:

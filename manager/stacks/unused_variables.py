@@ -7,8 +7,9 @@ from common.model import Deployment
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.variable_references import with_referenced_keys
 from manager.stacks.variable_scope import find_variable_scope, with_current_scope
+from manager.stacks.variable_set import VariableSet
 from manager.stacks.variable_templates import find_stored_values, with_stored_values
-from manager.stacks.variables import VariableSet, read_variable_set
+from manager.stacks.variables import read_variable_set
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 
@@ -21,7 +22,7 @@ def find_unused_variables(deployment: Deployment, variables: VariableSet) -> Unu
     interpolated = {name for template in current for name in template.values}
     named_files = deployment.origin.files if deployment.origin else ()  # including those of --env-file
     direct.update(variable_key(file, name) for file in named_files for name in interpolated)
-    used = with_referenced_keys(direct, variables.expressions)
+    used = with_referenced_keys(direct, variables.expressions) | variables.inherited_keys
 
     keys = [key for key in variables.values if plain_key(key) not in used and not _is_compose_setting(key)]
     files = [file for template in current for file in template.files if file.name != DOTENV]

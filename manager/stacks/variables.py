@@ -1,10 +1,13 @@
-"""Reads and changes the stored variables of a stack."""
+"""Reads and changes the stored variables of a stack.
+
+A preview inherits the variables of its group. Readers get the combined set, and only the preview's own variables are stored.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from datetime import datetime
 
 import msgspec
 from msgspec.structs import replace
@@ -29,21 +32,16 @@ from common.ids import random_object_id
 from common.model import StackSpec, StackVariables
 from common.model.feature_gates import ENV_FILES, STACK_VARIABLES
 from common.model.variables import ExpressionHistory, StoredVariable, VariableScope, VariablesUpdate
+from common.previews import PREVIEW_HOST_VARIABLE, preview_hostname
 from common.text.suggest import did_you_mean
 from manager.stacks.revisions import find_stack
-from manager.stacks.variable_references import Expressions, check_expressions_size, expand_dependents, without_variables
+from manager.stacks.variable_references import check_expressions_size, without_variables
 from manager.stacks.variable_scope import find_scope_to_record
+from manager.stacks.variable_set import VariableSet, expand_values
+from manager.state.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support, find_outdated_manager
-
-
-class VariableSet(NamedTuple):
-    """Holds a stack's expanded values by key, and by plain key the expressions of those that have references."""
-
-    values: Mapping[str, str]
-    expressions: Expressions = {}
-    empty_files: Sequence[str] = ()
 
 
 def find_stack_variables(view: StoreView, stack: str) -> StackVariables | None:
@@ -55,24 +53,49 @@ def find_stack_variables(view: StoreView, stack: str) -> StackVariables | None:
 
 
 def read_stored_variables(view: StoreView, stack: str, vault: Vault) -> dict[str, str]:
+    if find_group_of_stack(view, stack):
+        return {**read_variable_set(view, stack, vault).values}
+    return _read_own_values(view, stack, vault)
+
+
+def read_variable_set(view: StoreView, stack: str, vault: Vault) -> VariableSet:
+    return _read_own_set(view, stack, vault).layer_over(read_inherited_variables(view, stack, vault))
+
+
+def read_inherited_variables(view: StoreView, stack: str, vault: Vault) -> VariableSet:
+    """Return what a preview inherits. A group gets a placeholder for the hostname, so that its env files can refer to it."""
+    if group := find_group_of_stack(view, stack):
+        host = VariableSet({PREVIEW_HOST_VARIABLE: preview_hostname(stack, group.spec.domain)})
+        shared = _read_own_set(view, group.spec.name, vault)
+        return shared.layer_over(host)
+    if group := find_preview_group(view, stack):
+        return VariableSet({PREVIEW_HOST_VARIABLE: f"NUMBER.{group.spec.domain}"})
+    return VariableSet({})
+
+
+def _read_own_values(view: StoreView, stack: str, vault: Vault) -> dict[str, str]:
     record = find_stack_variables(view, stack)
     if record is None:
         return {}
     return {each.key: vault.unseal(record.id, each.sealed).decode() for each in record.variables}
 
 
-def read_variable_set(view: StoreView, stack: str, vault: Vault) -> VariableSet:
+def _read_own_set(view: StoreView, stack: str, vault: Vault) -> VariableSet:
     histories = _read_histories(view, stack, vault)
     expressions = {key: history.current for key, history in histories.items() if history.current}
     record = find_stack_variables(view, stack)
     empty_files = tuple(record.empty_files) if record else ()
-    return VariableSet(read_stored_variables(view, stack, vault), expressions, empty_files)
+    return VariableSet(_read_own_values(view, stack, vault), expressions, empty_files)
 
 
 def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -> VariableSet:
     """Return the variables after the update. Raises InvalidArgument, NotFound."""
     removed = {}
     for name, key in find_variable_keys(stored.values, update.unset):
+        if plain_key(key) in stored.inherited_keys:
+            raise InvalidArgument(
+                f"{stack} inherits {key}: give it another value with `shoal env set`, or unset it for the preview group"
+            )
         if name in update.values:
             raise InvalidArgument(f"variable {name!r} cannot be both set and unset")
         if key not in stored.values:
@@ -93,13 +116,22 @@ def update_variables(stack: str, stored: VariableSet, update: VariablesUpdate) -
     check_stored_variables(values)  # bounds the work of the expansion
 
     for key, name in with_plain_keys(assigned).items():
+        if key == PREVIEW_HOST_VARIABLE and key in stored.inherited_keys:
+            raise InvalidArgument(
+                f"{key} cannot be stored: it follows from the preview's number and the group's --domain"
+            )
         expressions.pop(key, None)
         if name in update.expressions:
             expressions[key] = update.expressions[name]
     if update.expressions:
         check_expressions_size(expressions)
-    expanded = _expand(values, expressions, with_plain_keys(assigned))
-    return VariableSet(expanded, expressions, _add_empty_file(stored.empty_files, update))
+    expanded = expand_values(values, expressions, with_plain_keys(assigned))
+    return stored._replace(
+        values=expanded,
+        expressions=expressions,
+        empty_files=_add_empty_file(stored.empty_files, update),
+        inherited_keys=stored.inherited_keys.difference(with_plain_keys(assigned)),
+    )
 
 
 def _add_empty_file(files: Sequence[str], update: VariablesUpdate) -> Sequence[str]:
@@ -133,14 +165,43 @@ def store_variables(view: StoreView, stack: str, values: Mapping[str, str], vaul
     expressions = without_variables(expressions, with_plain_keys(removed))
 
     others = {key: expression for key, expression in expressions.items() if key not in restored}
-    variables = VariableSet(_expand(values, others, restored), expressions, stored.empty_files)
-    return store_variable_set(view, stack, variables, vault, author)
+    variables = stored._replace(values=expand_values(values, others, restored), expressions=expressions)
+    inherited = _find_inherited_after_restore(stored, restored, read_inherited_variables(view, stack, vault))
+    return store_variable_set(view, stack, variables._replace(inherited_keys=inherited), vault, author)
+
+
+def _find_inherited_after_restore(
+    stored: VariableSet, restored: Mapping[str, str], base: VariableSet
+) -> frozenset[str]:
+    """A variable that returns to its group's value is inherited again. An inherited expression only follows its inputs."""
+    shared = with_plain_keys(base.values)
+    overridden = restored.keys() - stored.expressions.keys()
+    reverted = {key for key, value in restored.items() if shared.get(key) == value}
+    return (stored.inherited_keys - overridden) | reverted
+
+
+def with_restorable_values(
+    view: StoreView, stack: str, restored: Mapping[str, str], since: datetime, vault: Vault
+) -> dict[str, str]:
+    """Limit a preview's rollback to its own variables if its group has changed `since`, because it would copy the former values."""
+    group = find_group_of_stack(view, stack)
+    if group is None:
+        return {**restored}
+
+    current = read_variable_set(view, stack, vault)
+    record = find_stack_variables(view, group.spec.name)
+    if record is None or record.updated_at > since:
+        own = current.without_inherited().values
+        restored = {key: value for key, value in restored.items() if key in own}
+    inherited = {key: value for key, value in current.values.items() if plain_key(key) in current.inherited_keys}
+    host = {key: value for key, value in inherited.items() if key == PREVIEW_HOST_VARIABLE}
+    return {**inherited, **restored, **host}
 
 
 def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vault: Vault, author: str) -> list[Change]:
     """Return the changes after which the stack has exactly these variables. Raises InvalidArgument, Conflict."""
-    variables = _adapt_to_managers(view, variables)
-    stored = read_variable_set(view, stack, vault)
+    variables = _adapt_to_managers(view, variables.without_inherited())
+    stored = _read_own_set(view, stack, vault)
     if variables == stored:
         return []
     check_stored_variables(variables.values)
@@ -174,11 +235,6 @@ def _follows_namesake(key: str, name: str, stored: VariableSet) -> bool:
     return (
         expression is not None and name in expression.references.values() and name in project_variables(stored.values)
     )
-
-
-def _expand(values: Mapping[str, str], expressions: Expressions, keys: Collection[str]) -> dict[str, str]:
-    expanded = expand_dependents(with_plain_keys(values), expressions, keys)
-    return {key: expanded[plain_key(key)] for key in values}
 
 
 def _adapt_to_managers(view: StoreView, variables: VariableSet) -> VariableSet:

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.client import DaemonClient
+from cli.api.errors import CliError
+from cli.compose.committed_files import CommittedFileReader
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
@@ -26,13 +28,19 @@ from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import load_current_project, require_current_project
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
+from cli.stack.previews import fetch_variables_for_deploy, print_preview_summary
 from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.images import LOCAL_PULL_POLICIES
 from common.compose.names import IMAGE_LABEL, STACK_LABEL, check_stack_name
 from common.compose.service_names import cluster_service_name
+from common.compose.variables import StoredVariables, VariableLayers, project_variables
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
+from common.composefile.preview_variables import check_preview_variables
+from common.composefile.project_variables import ProjectVariables
+from common.composefile.reader import ProjectFileReader
+from common.previews import parse_preview_name
 
 if TYPE_CHECKING:
     from common.responses.plans import Plan
@@ -84,7 +92,8 @@ def deploy(
     name: str,
 ) -> None:
     """All changes are applied in a single transaction."""
-    client, compose = session.client, _apply_profiles(_load_compose(files))
+    client = session.client
+    compose = _load_for_stack(client, name, files)
     with reporting_compose_errors(file=compose):
         check_stack_name(name)
         project, contents = normalize_project(compose), read_secrets_and_configs(compose)
@@ -122,11 +131,34 @@ def deploy(
         wait_for_service(client, service["ID"], detach=detach, quiet=quiet, changed=service["Spec"]["Name"] in changed)
     if not detach:
         warn_about_unreachable_services(client, name, [service["Spec"]["Name"] for service in services])
+    print_preview_summary(client, ComposeProject(name, compose))
+
+
+def _load_for_stack(client: DaemonClient, stack: str, files: tuple[str, ...]) -> MergedComposeFiles:
+    """As in Docker, the variables come from the shell, unless the stack is a preview."""
+    if parse_preview_name(stack):
+        stored = fetch_variables_for_deploy(client, stack)
+        if stored.preview_group:
+            return _load_preview(stack, files, stored)
+    return _apply_profiles(_load_compose(files))
+
+
+@reporting_compose_errors()
+def _load_preview(stack: str, files: tuple[str, ...], stored: StoredVariables) -> MergedComposeFiles:
+    variables = ProjectVariables(VariableLayers(stored=project_variables(stored.values)), stored=stored)
+    reader = CommittedFileReader(ProjectFileReader(), stored.preview_group)
+    compose = _apply_profiles(print_compose_warnings(load_compose(_compose_paths(files), variables, reader=reader)))
+    if built := [name for name, service in compose["services"].items() if service.get("build")]:
+        raise CliError(
+            f"a preview runs its own build of {', '.join(built)}, and `stack deploy` does not build: run `shoal up -p {stack}`"
+        )
+    check_preview_variables(compose)
+    return compose
 
 
 def _apply_profiles(compose: MergedComposeFiles) -> MergedComposeFiles:
     with reporting_compose_errors(file=compose):
-        compose, excluded = apply_profiles(compose, os.environ.get("COMPOSE_PROFILES", ""))
+        compose, excluded = apply_profiles(compose, compose.env.get("COMPOSE_PROFILES", ""))
     for service in excluded:
         print(f"Skipping service {service}: none of its profiles is in COMPOSE_PROFILES", flush=True)
     return compose

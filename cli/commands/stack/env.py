@@ -41,6 +41,7 @@ from common.compose.variables import (
     split_variable_key,
     variable_key,
     variables_of_file,
+    with_plain_keys,
 )
 from common.composefile.reader import ProjectFileReader
 from common.text.suggest import did_you_mean
@@ -53,7 +54,7 @@ if TYPE_CHECKING:
 
 def _variable_columns(values: Mapping[str, str]) -> ColumnsOf[VariableJson]:
     def format_value(variable: VariableJson) -> str:
-        return values.get(variable_key(variable.get("File", ""), variable["Name"]), MASK)
+        return values.get(plain_key(variable_key(variable.get("File", ""), variable["Name"])), MASK)
 
     return {
         "Name": ("NAME", lambda variable: variable["Name"]),
@@ -82,7 +83,9 @@ def ls(session: CliSession, stack: str | None, form: str, quiet: bool, show_valu
     stack = _require_stack(session, stack)
     variables: list[VariableJson] = session.client.get(stack_api_path(stack, "variables"))
     values = require_stored_variables(session.client, stack).values if show_values else {}
-    columns = _variable_columns(values)
+    columns = {**_variable_columns(with_plain_keys(values))}
+    if any("InheritedFrom" in variable for variable in variables):
+        columns["InheritedFrom"] = ("INHERITED FROM", lambda variable: variable.get("InheritedFrom", ""))
     print_list(
         variables,
         columns,
@@ -258,7 +261,11 @@ def _report_effect(session: CliSession, stack: str, keys: set[str]) -> None:
     unused = unused._replace(keys=[key for key in unused.keys if plain_key(key) in keys])
     for note in unused.describe():
         echo(f"WARNING: {note}", err=True)
-    if len(unused.keys) < len(keys):
+    if stored.get("IsPreviewGroup"):
+        echo(
+            f"Each preview gets the change with its next deploy, or with `shoal env apply -p {stack}-NUMBER`.", err=True
+        )
+    elif len(unused.keys) < len(keys):
         echo(_describe_effect(session, stack), err=True)
 
 
@@ -277,7 +284,7 @@ def _send_apply(
     session: CliSession, stack: str, update: Mapping[str, Any], *, dry_run: bool = False, show_values: bool = False
 ) -> Plan:
     announce_target(session, stack, None)
-    values = [*require_stored_variables(session.client, stack).values.values(), *update.get("Set", {}).values()]
+    values = [*require_stored_variables(session.client, stack).private_values, *update.get("Set", {}).values()]
     path = with_query(stack_api_path(stack, "variables/apply"), {"dry-run": dry_run or None})
     plan: Plan = session.client.post(path, {**update, "By": deploying_user()})
     print_plan_notes(plan)

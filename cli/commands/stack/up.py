@@ -49,6 +49,7 @@ from cli.stack.options import (
     service_options,
 )
 from cli.stack.pipeline import Deploy
+from cli.stack.previews import print_preview_summary
 from cli.stack.up_flags import (
     PULL_POLICIES,
     override_pull_policy,
@@ -365,6 +366,7 @@ def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
 def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> None:
     project = deployed.project
     print_service_addresses(deployed.node, project.name, _selected_services(project), include_empty=include_empty)
+    print_preview_summary(deployed.node.client, project)
 
 
 def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOptions, logs: StackLogs | None) -> None:
@@ -456,7 +458,7 @@ def _complete_plan(client: DaemonClient, project: ComposeProject, plan: Plan) ->
 
 def _print_plan(plan: Plan, project: ComposeProject, *, as_json: bool, show_values: bool) -> None:
     if not show_values:
-        plan = mask_plan_values(plan, project.compose.variables.stored.values.values())
+        plan = mask_plan_values(plan, project.compose.variables.stored.private_values)
     if as_json:
         print(json.dumps(plan, indent=2, ensure_ascii=False))
         return

@@ -19,6 +19,7 @@ from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.load import load_and_announce_project
 from cli.stack.options import project_options, project_options_from, service_options
 from cli.stack.pipeline import Deploy
+from cli.stack.previews import print_preview_summary
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal watch", "shoal watch --no-up web"])
@@ -48,6 +49,7 @@ def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, yes: bo
             plan = deploy.build_and_commit()
             watcher.record_build(images.built)
             print_plan_notes(plan)
+            print_preview_summary(client, project)
         try:
             watcher.run(plan)
         except KeyboardInterrupt:

@@ -173,7 +173,8 @@ def _parse_build(value: Any, compose: MergedComposeFiles, where: str) -> Service
         _parse_ssh_agents(config.get("ssh"), compose, f"{where}.ssh"),
     )
     platform = {"platform": platforms[0]} if platforms else {}
-    return ServiceImageBuild(sources, query | platform | {"t": as_str_list(config.get("tags"), f"{where}.tags")})
+    tags = [] if compose.preview_group else as_str_list(config.get("tags"), f"{where}.tags")  # they are production's
+    return ServiceImageBuild(sources, query | platform | {"t": tags})
 
 
 def _parse_secret(value: Any, compose: MergedComposeFiles, where: str) -> tuple[str, bytes]:

@@ -269,6 +269,8 @@ class _ImageSelection:
         return split_image_reference(deployed.name)[0] == split_image_reference(target)[0]  # its tag is its ID
 
     def _choose_source(self, name: str) -> _Source:
+        if self._project.compose.preview_group:
+            return _Source.BUILD  # a published image lacks the branch's code
         service = self._project.compose["services"][name]
         image = str(service.get("image") or "")
         policy = self._flags.pull or str(service.get("pull_policy") or "")

@@ -25,6 +25,7 @@ from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, find_required_builders
 from cli.stack.commit.request import validate_project
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.previews import register_preview
 from common.compose.errors import ComposeError
 from common.compose.images import UNBUILT_DIGEST
 from common.compose.names import is_stack_repository
@@ -62,6 +63,7 @@ def build_project_images(
     unbuilt = {name: (image, "") for name, image in images.items() if name not in shared}
     unbuilt |= name_unbuilt_images(node, project, builds)
     validate_project(node, project, unbuilt)
+    register_preview(node.client, project)
 
     images |= {name: pin_image(*result) for name, result in results.items()}
     builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images)
@@ -122,8 +124,8 @@ class _ProjectBuilder:
         result = self._published[image, id]
 
         # The deploy role cannot refer to an image by its ID.
-        self.images[name] = pin_image(*result) if self.node.confines_images else id
-        if gets_compose_tags(self.node):
+        self.images[name] = pin_image(*result) if has_confined_images(self.node, self.project) else id
+        if gets_compose_tags(self.node, self.project):
             tag_image(self.node.client, id, built_image_name(self.project, name))
         self.lines.set_status(name, f"{'pushed' if self.node.registry else 'built'} {image}")
         return result
@@ -172,9 +174,14 @@ class _ProjectBuilder:
         return pin_image(*latest) if latest else ""
 
 
-def gets_compose_tags(node: DeployTargetNode) -> bool:
+def has_confined_images(node: DeployTargetNode, project: ComposeProject) -> bool:
+    """Return whether builds have to be named after the stack."""
+    return node.confines_images or bool(project.compose.preview_group)
+
+
+def gets_compose_tags(node: DeployTargetNode, project: ComposeProject | None = None) -> bool:
     """Return whether builds also get the name that Compose would give them. On a server, other stacks may run that name."""
-    return node.is_development and not node.confines_images
+    return node.is_development and not (has_confined_images(node, project) if project else node.confines_images)
 
 
 def pin_image(image: str, digest: str) -> str:
@@ -261,7 +268,7 @@ def target_image_name(node: DeployTargetNode, project: ComposeProject, service: 
     """Return the name of a service's image, with any registry from the compose file replaced by the cluster's."""
     ref = parse_reference(built_image_name(project, service)).with_default_tag()
     path = ref.path.removeprefix("library/") if ref.domain == DEFAULT_DOMAIN else ref.path
-    if node.confines_images and not is_stack_repository(path, project.name):
+    if has_confined_images(node, project) and not is_stack_repository(path, project.name):
         path = f"{project.name.lower()}/{path}"
     return f"{node.registry}/{path}:{ref.tag}" if node.registry else f"{path}:{ref.tag}"
 

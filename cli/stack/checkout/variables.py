@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
@@ -110,7 +109,9 @@ def _compare_env_file(file: EnvFile, values: Mapping[str, str], compose: MergedC
         if names := _list_ignored_values(file, compose):
             yield f"{file.name} differs from the imported file in {names}: services get the imported one"
     elif file.name != DOTENV:
-        remedy = f"store the file with `shoal env import --as {file.name} -p {compose.name} FILE`"
+        remedy = (
+            f"store the file with `shoal env import --as {file.name} -p {compose.preview_group or compose.name} FILE`"
+        )
         if file.stored:
             yield f"{file.name} is missing, so the stored {', '.join(file.stored)} stand in for it: {remedy}"
         elif names := _list_contradictions(values, compose.variables.layers.stored):
@@ -118,7 +119,7 @@ def _compare_env_file(file: EnvFile, values: Mapping[str, str], compose: MergedC
 
 
 def _list_ignored_values(file: EnvFile, compose: MergedComposeFiles) -> str:
-    if not os.path.exists(file.path):
+    if not compose.reader.has_value_file(file.path):
         return ""
     try:
         values = parse_env_file(file, compose, {}, compose.env)

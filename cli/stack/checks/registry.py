@@ -45,6 +45,8 @@ CHECKS: tuple[Check, ...] = (
 # The commands that run only some of the checks. `watch` runs these two groups, and `stack deploy` the second.
 SETTING_CHECKS = CHECKS[: CHECKS.index(check_database_ports)]
 FILE_CHECKS: tuple[Check, ...] = (check_renamed_directory, check_project_files, check_local_secrets, check_bind_mounts)
+# The other checks protect deployed settings from another checkout, whereas a preview follows its branch wherever that goes.
+PREVIEW_CHECKS: tuple[Check, ...] = (check_unfetched_files, check_project_files)
 # A one-off command changes no deployed setting.
 ONE_OFF_CHECKS: tuple[Check, ...] = (
     check_database_ports,

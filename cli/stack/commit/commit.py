@@ -52,7 +52,7 @@ class DeploymentSender:
     def preview(self, images: Mapping[str, Image], *, resolves_images: bool = True) -> Plan:
         body = self.encode(images)
         if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
-            body["Images"] = {name: {} for name in body["Project"]["services"]} | body["Images"]
+            body = {**body, "Images": {name: {} for name in body["Project"]["services"]} | body["Images"]}
         return self._send(body, dry_run=True)
 
     def find_moved_tags(self, images: Mapping[str, Image]) -> list[str]:

@@ -147,7 +147,8 @@ def _post_deployment(
 ) -> Plan:
     body, headers = add_user_and_registry_auth(body)
     volumes = (body.get("Project") or {}).get("volumes") or {}
-    notes = find_backup_notes(node, project.name, volumes) if one_off is None else []
+    has_backups = one_off is None and not project.compose.preview_group
+    notes = find_backup_notes(node, project.name, volumes) if has_backups else []
     path = stack_api_path(project.name, "" if one_off is None else "run")
     try:
         plan: Plan = node.client.post(

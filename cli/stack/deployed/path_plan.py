@@ -60,7 +60,7 @@ class PathPlanner:
                 keeps_deployed_files=project.keeps_deployed_files,
                 is_followed=project.is_followed,
             )
-            is_undecided = project.import_choice == ASK_ABOUT_IMPORT
+            is_undecided = project.import_choice == ASK_ABOUT_IMPORT and not project.compose.preview_group
             if plan.new_volumes and is_undecided and not self._node.sees_project_files(project.compose):
                 self._check_new_volumes(plan.new_volumes)
         return plan

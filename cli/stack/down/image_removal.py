@@ -31,6 +31,8 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
         for name, service in project.compose["services"].items()
         if (not only_unnamed if service.get("image") else service.get("build"))
     }
+    if project.compose.preview_group:  # other stacks may need the images that it only pulled
+        tags = {name: tag for name, tag in tags.items() if project.compose["services"][name].get("build")}
     deployed = [
         parse_reference(service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"])
         for service in client.get("/services", filters={"label": [f"{STACK_LABEL}={project.name}"]})
@@ -38,7 +40,7 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
     ]
     pinned = [(image._replace(tag="") if image.digest else image).familiar_reference for image in deployed]
     built = [name for name in tags if project.compose["services"][name].get("build")]
-    compose_tags = [built_image_name(project, name) for name in built if gets_compose_tags(node)]
+    compose_tags = [built_image_name(project, name) for name in built if gets_compose_tags(node, project)]
     return [*dict.fromkeys([*compose_tags, *tags.values(), *pinned])]
 
 

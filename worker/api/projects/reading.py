@@ -26,6 +26,7 @@ from common.composefile.bind_mounts import first_relative_bind_source
 from common.composefile.contents import SECTIONS, read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, legacy_normalized_services, normalize_project
+from common.composefile.preview_variables import check_preview_variables
 from common.composefile.project_paths import find_project_paths
 from common.composefile.project_variables import read_project_variables
 from common.composefile.reader import ProjectFileReader
@@ -61,6 +62,7 @@ def read_compose_project(
                 "services",
                 "no service is enabled: all services have profiles, and COMPOSE_PROFILES in the project's .env file selects none of them",
             )
+        check_preview_variables(compose)
         _raise_errors([*_build_errors(compose), *_relative_path_errors(compose)], compose)
         find_project_paths(compose)  # rejects settings for paths, none of which is mounted
         kept = _find_kept_contents(compose, {*deployed})
