@@ -144,7 +144,8 @@ test-windows:
 	$(PY) -m pytest -q tests/release/windows
 
 test-workflow: setup
-	program=$$($(PY) -m tests.harness.conda actionlint actionlint) && "$$program" .github/workflows/*.yml
+	program=$$($(PY) -m tests.harness.conda actionlint actionlint) && "$$program" .github/workflows/*.yml && \
+	sed -n '/^# .github/,/^```/p' docs/guides/previews.md | sed '$$d' | "$$program" -
 
 test-servers: setup
 	packaging/firewalls
@@ -156,7 +157,8 @@ test-projects:
 	@packaging/setup databases
 	$(PYTEST) tests/projects
 
-# Runs the guides of earlier releases in every setup, and then those that need several hosts or real applications.
+# Runs the guides of earlier releases in every setup and the scenarios of new exceptions, and then the guides
+# that need several hosts or real applications.
 test-released:
 	@packaging/setup databases
 	packaging/peer

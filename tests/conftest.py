@@ -45,8 +45,10 @@ def _is_shared_memory_usable() -> bool:
 if _is_shared_memory_usable():
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
 
-# Setup dominates a test file's run time. Most expensive first: chaos and kill runs, a lab, a cluster of daemons, one daemon.
+# Setup dominates a test file's run time. Most expensive first: released scripts, chaos and kill runs, a lab, a cluster of daemons,
+# one daemon.
 _EXPENSIVE_MODULES = (
+    "released.runner",
     "soak.chaos.run",
     "soak.joins.run",
     "soak.kills",

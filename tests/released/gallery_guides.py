@@ -1,4 +1,4 @@
-"""Checks the outcomes that the guides since 0.4.0 promise. Do not change them: list an exception instead.
+"""Checks the outcomes that the guides since 0.4.0 promise. Do not change them.
 
 Each guide deploys its own checkout over the gallery that the last one, or the release, has left.
 """

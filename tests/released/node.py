@@ -44,10 +44,14 @@ class Node:
     def run_script(self, name: str, steps: str) -> None:
         """Call functions of a script, in a directory that gives the stack the script's name."""
         script = DIRECTORY / self.version / "scripts" / f"{name}.sh"
+        self.run_shell(name, f". {script}; {steps}")
+
+    def run_shell(self, name: str, commands: str) -> str:
+        """Run commands with the functions of helpers.sh, in the directory of the stack `name`."""
         released = install_release(COMMITS[self.version]) / "source"
         settings = f"STACK={name} GIT=http://{GIT_SERVER} RELEASED={released}"
         reader = self.open_guide("README", name)
-        reader.run(f"trap - EXIT; {settings}; . {DIRECTORY}/helpers.sh; . {script}; {steps}")
+        return reader.run(f"trap - EXIT; {settings}; . {DIRECTORY}/helpers.sh; {commands}")
 
     def upgrade(self) -> None:
         host = self.lab.hosts[0]
@@ -61,9 +65,9 @@ class Node:
 
 
 @contextmanager
-def start_node(version: str, setup: Setup) -> Iterator[Node]:
-    """Start a manager with remote access. Unless it is a new node, it runs the release until `upgrade`."""
-    with booted_lab(managers=1, workers=0) as lab:
+def start_node(version: str, setup: Setup, *, is_development: bool = False) -> Iterator[Node]:
+    """Start a manager with remote access, or a development node. Unless it is a new node, it runs the release until `upgrade`."""
+    with booted_lab(managers=1, workers=0, flags=["--dev"] if is_development else []) as lab:
         [host] = lab.hosts
         node = Node(lab, version, setup, REPO)
         if setup is not Setup.NEW_NODE:
@@ -75,7 +79,8 @@ def start_node(version: str, setup: Setup) -> Iterator[Node]:
 
         reader = node.open_guide("cluster")
         assert (version in reader.run("shoal --version")) == (setup is not Setup.NEW_NODE)
-        reader.run_block("shoal swarm init")
-        reader.run_block("shoal cluster api enable")
+        if not is_development:
+            reader.run_block("shoal swarm init")
+            reader.run_block("shoal cluster api enable")
         reader.run(f"mkdir /tmp/repositories; busybox httpd -p {GIT_SERVER} -h /tmp/repositories")
         yield node

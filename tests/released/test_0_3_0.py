@@ -1,4 +1,4 @@
-"""Checks the outcomes that the guides of 0.3.0 promise. Do not change them: list an exception instead."""
+"""Checks the outcomes that the guides of 0.3.0 promise. Do not change them."""
 
 import re
 from collections.abc import Iterator

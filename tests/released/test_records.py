@@ -1,17 +1,38 @@
-"""Checks that the frozen guides are complete and unedited, and that the manual lists the suite's exceptions."""
+"""Checks that the frozen guides are complete and unedited, and that each exception is documented and justified."""
 
 import re
+import runpy
+from pathlib import Path
 
 import pytest
 
 from examples.lab.host import REPO
 from tests.harness.release import PREVIOUS_RELEASE, install_release
+from tests.released.corrections.cases import CORRECTIONS
 from tests.released.exceptions import KNOWN_BREAKS
-from tests.released.freeze import COMMITS, DIRECTORY, extract_frozen_files
+from tests.released.freeze import COMMITS, DIRECTORY, PREVIOUS_VERSION, extract_frozen_files, read_release_files
+
+PAGE = "docs/reference/compatibility.md"
+ADVICE = "restore the released behavior, or show its wrong result in tests/released/corrections"
+
+
+def _read_released_file(name: str) -> str:
+    install_release(PREVIOUS_RELEASE)  # skips the test in a shallow clone
+    return read_release_files(PREVIOUS_VERSION, name)[name]
+
+
+def _parse_exception_titles(page: str) -> set[str]:
+    titles = set()
+    for line in page.split("\n## Exceptions\n")[1].splitlines():
+        if line and not line.startswith(("### Since ", "| Change |", "|---")):
+            row = re.fullmatch(r"\| \*\*(.+?)\.?\*\* [^|]+ \| [^|]+ \| [^|]+ \|", line)
+            assert row, f"an exception needs a bold title, a reason and a remedy: {line}"
+            titles.add(row[1])
+    return titles
 
 
 def test_previous_release_is_frozen() -> None:
-    assert PREVIOUS_RELEASE in COMMITS.values()
+    assert COMMITS[PREVIOUS_VERSION] == PREVIOUS_RELEASE
 
 
 @pytest.mark.parametrize("version", COMMITS)
@@ -23,6 +44,21 @@ def test_frozen_guides_are_those_of_the_release(version: str) -> None:
 
 
 def test_manual_gives_a_reason_and_a_remedy_for_each_known_break() -> None:
-    page = (REPO / "docs/reference/compatibility.md").read_text()
-    titles = re.findall(r"^\| \*\*(.+?)\.\*\* [^|]+ \| [^|]+ \| [^|]+ \|$", page, re.MULTILINE)
-    assert {known.title for known in KNOWN_BREAKS.values()} <= set(titles)
+    titles = _parse_exception_titles((REPO / PAGE).read_text())
+    assert {known.title for known in KNOWN_BREAKS.values()} <= titles
+
+
+def test_each_new_exception_has_a_test_of_the_wrong_result() -> None:
+    current = _parse_exception_titles((REPO / PAGE).read_text())
+    released = _parse_exception_titles(_read_released_file(PAGE))
+    tested = {correction.title for correction in CORRECTIONS.values() if correction.wrong != correction.right}
+    assert current - released == tested, ADVICE
+
+
+def test_released_exceptions_excuse_no_further_break(tmp_path: Path) -> None:
+    module = tmp_path / "exceptions.py"
+    module.write_text(_read_released_file("tests/released/exceptions.py"))
+    released = runpy.run_path(str(module))["KNOWN_BREAKS"]
+
+    changed = {known.title for case, known in KNOWN_BREAKS.items() if known != released.get(case)}
+    assert changed <= {correction.title for correction in CORRECTIONS.values()}, ADVICE

@@ -1,0 +1,41 @@
+# Functions for this directory's scripts, in addition to ../helpers.sh. A script ends with `result`.
+
+IDLE='image: nginx, pull_policy: never'
+
+# result COMMAND...: reports the command's output on one line.
+result() {
+    local output
+    output=$("$@")
+    echo result: $output
+}
+
+# allow_failure TEXT COMMAND...: the command must succeed, or fail with this text.
+allow_failure() {
+    "${@:2}" 2>&1 | tee ~/.output || grep -qF -- "$1" ~/.output
+}
+
+# services DEFINITION...: commits a compose file with these services.
+services() {
+    echo services: >compose.yaml
+    printf '  %s\n' "$@" >>compose.yaml
+    commit
+}
+
+# write_app VERSION: commits the build context `app`, whose image has this text in /version.
+write_app() {
+    mkdir -p app
+    printf '%s\n' 'FROM nginx' 'COPY version /' >app/Dockerfile
+    echo "$1" >app/version
+    commit
+}
+
+write_rows() { shoal exec db sh -c 'echo rows >/data/rows'; }
+
+read_rows() { shoal exec db sh -c 'cat /data/rows 2>/dev/null || echo empty'; }
+
+# state_of SERVICE
+state_of() {
+    local containers
+    containers=$(shoal ps -q -f "label=com.docker.compose.service=$1") || return
+    if [ -n "$containers" ]; then echo running; else echo stopped; fi
+}

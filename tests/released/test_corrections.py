@@ -1,0 +1,36 @@
+"""Runs the scenario of each new exception on the previous release and on the checkout.
+
+Unless ALL_SETUPS is set, only those run whose exception excuses a released guide or script.
+"""
+
+import os
+
+import pytest
+
+from tests.released.corrections.cases import CORRECTIONS
+from tests.released.exceptions import KNOWN_BREAKS
+from tests.released.freeze import PREVIOUS_VERSION
+from tests.released.node import Setup, start_node
+
+
+def _select_names() -> list[str]:
+    if os.environ.get("ALL_SETUPS"):
+        return list(CORRECTIONS)
+    titles = {known.title for known in KNOWN_BREAKS.values()}
+    return [name for name, correction in CORRECTIONS.items() if correction.title in titles]
+
+
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("name", _select_names())]
+
+
+def test_previous_release_gives_the_wrong_result(name: str) -> None:
+    correction = CORRECTIONS[name]
+    with start_node(PREVIOUS_VERSION, Setup.OLD_CLIENT, is_development=correction.is_development) as node:
+        assert correction.scenario(node, name) == correction.wrong
+        node.lab.hosts[0].assert_runs_release()
+
+
+def test_checkout_gives_the_right_result(name: str) -> None:
+    correction = CORRECTIONS[name]
+    with start_node(PREVIOUS_VERSION, Setup.NEW_NODE, is_development=correction.is_development) as node:
+        assert correction.scenario(node, name) == correction.right
