@@ -32,8 +32,7 @@ log-level = "debug"
 labels = ["zone=a", "disk=ssd"]
 ```
 
-You can pass each setting of `shoald` as a flag, as an environment variable or in the configuration file. A flag overrides the
-environment, and the environment overrides the file.
+Each setting is also a flag and an environment variable. Flags override the environment, which overrides the file.
 
 ```bash
 shoald --log-level debug --labels zone=a --labels disk=ssd
@@ -42,8 +41,7 @@ SHOAL_LOG_LEVEL=debug SHOAL_LABELS=zone=a,disk=ssd shoald
 
 `--config FILE` or `SHOAL_CONFIG_FILE` selects another file.
 
-`shoald --check` validates the settings, checks that the required programs are installed, and exits with code 1 if it finds a problem.
-`shoald --version` prints the version, and `shoald --help` lists the settings.
+`shoald --check` validates the settings and required programs, and exits with 1 on a problem. See also `--help` and `--version`.
 
 | setting | default | description |
 |---|---|---|
@@ -91,8 +89,8 @@ so a new key always is. If the handler encodes a Struct, add the pair to `tests/
 """
 ROLES_INTRO = """# Roles and permissions
 
-Admins can read and change everything. The other [roles](users.md) have only the permissions in this table. A request for any
-other object gets the same response as a request for an object that does not exist. See also the
+Admins can read and change everything. The other [roles](users.md) have only the permissions in this table. To them, any
+other object appears not to exist. See also the
 [permissions by endpoint](../internals/endpoints.md).
 
 | permission | meaning |
