@@ -8,7 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from common import limits
-from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, RETAINS_DATA_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import (
+    COMPOSE_MODE_LABEL,
+    IMAGE_LABEL,
+    PREVIEW_DEFAULTS_LABEL,
+    RETAINS_DATA_LABEL,
+    STACK_LABEL,
+    VOLUMES_RENEWED_LABEL,
+)
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model.shared import EXTERNAL_LABEL, Mount
 
@@ -16,6 +23,7 @@ _INTERNAL_LABELS = (
     COMPOSE_MODE_LABEL,
     EXTERNAL_LABEL,
     IMAGE_LABEL,
+    PREVIEW_DEFAULTS_LABEL,
     RETAINS_DATA_LABEL,
     SERVICE_KEY_LABEL,
     STACK_LABEL,

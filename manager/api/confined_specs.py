@@ -14,6 +14,7 @@ from common.model import Network, NetworkSpec, ServiceSpec
 from common.model.service import NetworkAttachmentConfig
 from manager.api.docker_clients import restore_extension_fields
 from manager.stacks.overlay_view import UncommittedChangesView
+from manager.state.previews import find_group_of_stack
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import confinement_violation
 
@@ -27,7 +28,7 @@ class SpecWithNetwork(NamedTuple):
 
 
 def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec | None = None) -> SpecWithNetwork:
-    """Attach a deploy user's service to its stack's default network if the spec names none.
+    """Attach a deploy user's or a preview's service to its stack's default network if the spec names none.
 
     Otherwise its tasks would share the node's bridge with other users' containers. A service that an admin created without a
     network is left unchanged.
@@ -35,7 +36,8 @@ def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec
     user, stack = caller.current_caller(), spec.labels.get(STACK_LABEL, "")
     networks = spec.task_template.networks or spec.networks
     had_no_network = before is not None and not before.task_template.networks
-    if user.role != DEPLOY or networks or had_no_network or not user.has_stack(stack):
+    is_confined = user.has_stack(stack) if user.role == DEPLOY else find_group_of_stack(view, stack) is not None
+    if not is_confined or networks or had_no_network:
         return SpecWithNetwork(view, spec, [])
     name = f"{stack}_default"
     existing = next(iter(view.find(Network, "name", name)), None)
@@ -60,6 +62,6 @@ def merge_client_spec(view: StoreView, before: ServiceSpec, spec: ServiceSpec, a
     hidden = merged != spec and before.confined and caller.current_caller().role != DEPLOY
     return (
         spec
-        if hidden and confinement_violation(view, merged.task_template, Caller(role=DEPLOY, stacks=(stack,)))
+        if hidden and confinement_violation(view, before, merged.task_template, Caller(role=DEPLOY, stacks=(stack,)))
         else merged
     )

@@ -9,7 +9,7 @@ from aiohttp import web
 from common.api import http
 from common.auth import caller, grants
 from common.errors import InvalidArgument, NotFound
-from common.model import Node, Service, Task, TaskState
+from common.model import Node, Service, ServiceSpec, Task, TaskState
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from manager.api.base import Endpoints
 from manager.context import Context
@@ -40,12 +40,14 @@ class ContainerLocatorApi(Endpoints):
         node = view.get(Node, task.node_id) if task is not None else None
         if task is None or node is None:
             raise NotFound(f"no container found for task {name} on any node", ("container", name))
+        service = view.get(Service, task.service_id)
+        service_spec = service.spec if service else ServiceSpec()
         location = ContainerLocation(
             task_id=task.id,
             task_name=task.name,
             container_id=container_id_of(task),
             denial_reason=confinement_violation(
-                self._context.store.view(), task_spec(view, task), caller.current_caller()
+                self._context.store.view(), service_spec, task_spec(view, task), caller.current_caller()
             ),
             **node_location_fields(self._context, node),
         )

@@ -40,6 +40,7 @@ from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
+from manager.validation.preview_inactive import describe_inactive_settings
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.version_skew import find_outdated_manager
 
@@ -154,7 +155,11 @@ def _shared_rollback_warnings(related: Sequence[Change]) -> list[str]:
 
 
 async def _request_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:
-    return [*http.unknown_field_warnings(request), *await _port_conflict_warnings(context, request, spec)]
+    return [
+        *http.unknown_field_warnings(request),
+        *await _port_conflict_warnings(context, request, spec),
+        *describe_inactive_settings(context.view, spec),
+    ]
 
 
 async def _port_conflict_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:

@@ -82,10 +82,12 @@ from manager.stacks.translate import prepare_deployment
 from manager.stacks.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variable_scope import record_shared_scope
 from manager.state import audit
+from manager.state.previews import find_group_of_stack
 from manager.state.scoped_view import view_for_caller
 from manager.state.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
+from manager.validation.preview_records import check_stack_name_unreserved
 from manager.validation.references import check_image_restorable
 
 PATH = "/shoal/v1/cluster/stacks"
@@ -177,6 +179,9 @@ class StacksApi(Endpoints):
         if not body.project.get("services"):
             raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
         is_import = body.import_choice == IMPORT_PROJECT
+        check_stack_name_unreserved(self._context.store.view(), name)
+        if is_import and find_group_of_stack(self._context.store.view(), name):
+            raise InvalidArgument(f"preview {name} cannot import a Docker Compose project: omit --import")
         previews_import = is_import and http.query_bool(request, "dry-run")
 
         def check_is_current(view: StoreView) -> None:
@@ -313,7 +318,7 @@ class StacksApi(Endpoints):
 
         def build_changes(view: StoreView, has_fresh_reports: bool) -> tuple[Sequence[Change], DeployPlan]:
             planned = check_port_conflicts(view, build(view), self._context.node_id, owners)
-            confinement.authorize_changes(view, planned.changes, caller.current_caller())
+            confinement.authorize_stack_changes(view, planned.plan.name, planned.changes, caller.current_caller())
             if planned.detaches_empty_volumes and not has_fresh_reports:
                 raise _StaleVolumeReports
             planned = with_side_effects(view, planned)

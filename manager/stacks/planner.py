@@ -67,7 +67,9 @@ from manager.state.progress import advance_stack
 from manager.state.stable_version import without_fallback
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.confinement import PolicyViolation
+from manager.validation.confinement_policy import PolicyViolation
+from manager.validation.preview_inactive import describe_inactive_settings
+from manager.validation.preview_limits import check_planned_task_count
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.traefik import collect_planned_middlewares
 
@@ -257,6 +259,8 @@ class _DeployPlanner:
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
         self._plan_services(services, spared)
+        if not self.errors:
+            check_planned_task_count(view, self.planned_view, name)
         self._finish_network_replacements()
         self.changes = [_without_migration_fallback(self.planned_view, change) for change in self.changes]
         self.changes = with_rename_fallbacks(view, self.planned_view, name, self.changes, vault)
@@ -356,9 +360,8 @@ class _DeployPlanner:
         # Warnings can compare two services, so collect them after all services are planned.
         for key, spec in () if self.errors else specs.items():
             (admitted,) = self.planned_view.find(Service, "name", spec.name)
-            self.warnings += [
-                format_service_note(key, text) for text in spec_warnings(self.planned_view, admitted.spec)
-            ]
+            warnings = (*spec_warnings(self.planned_view, admitted.spec), *describe_inactive_settings(self._view, spec))
+            self.warnings += [format_service_note(key, text) for text in warnings]
 
     def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
         spec = with_local_networks(self.planned_view, desired.spec, self._deployment.local_networks)

@@ -12,7 +12,13 @@ from msgspec.structs import replace
 
 from common.compose import schedule
 from common.compose.extensions import SIMPLE_FIELDS
-from common.compose.names import COMPOSE_MODE_LABEL, IMAGE_LABEL, RETAINS_DATA_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import (
+    COMPOSE_MODE_LABEL,
+    IMAGE_LABEL,
+    PREVIEW_DEFAULTS_LABEL,
+    RETAINS_DATA_LABEL,
+    VOLUMES_RENEWED_LABEL,
+)
 from common.compose.service_names import SERVICE_KEY_LABEL
 from common.model import Network, ServiceSpec
 from common.model.base import Spec
@@ -74,7 +80,14 @@ _HIDDEN_FIELDS = {
     "Traefik",
     *(
         f"deploy.labels.{label}"
-        for label in (COMPOSE_MODE_LABEL, IMAGE_LABEL, RETAINS_DATA_LABEL, SERVICE_KEY_LABEL, VOLUMES_RENEWED_LABEL)
+        for label in (
+            COMPOSE_MODE_LABEL,
+            IMAGE_LABEL,
+            PREVIEW_DEFAULTS_LABEL,
+            RETAINS_DATA_LABEL,
+            SERVICE_KEY_LABEL,
+            VOLUMES_RENEWED_LABEL,
+        )
     ),
 }
 _IMPLICIT_DEFAULTS = {f"{_TASK_PREFIX}RestartPolicy.Condition": "any"}  # values of omitted fields

@@ -11,6 +11,7 @@ from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes import stack_volume_names
+from manager.state.previews import find_group_of_stack
 from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
 from manager.state.slots import EXITED_STATES
 from manager.state.specs import task_spec
@@ -22,6 +23,8 @@ def select_deleted_volumes(
     view: StoreView, stack: str, candidates: Iterable[str], kept: Collection[str], scope: VolumeScope | None
 ) -> list[str]:
     """Return the named volumes to delete, if only the `kept` services of the stack stay."""
+    if find_group_of_stack(view, stack):  # its file can declare another stack's volume without mounting it
+        candidates = [name for name in candidates if name.startswith(f"{stack}_")]
     volumes = describe_named_volumes(view, stack, candidates, kept)
     return [volume.name for volume in volumes if deletes_named_volume(volume, scope)]
 

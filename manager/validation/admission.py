@@ -44,6 +44,7 @@ from manager.store.base import StoreView
 from manager.validation.confinement import (
     authorize_run_arguments,
     authorize_spec,
+    check_stack_access,
     check_stack_prefix,
     confine_deploy_user_spec,
 )
@@ -52,6 +53,9 @@ from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
 from manager.validation.node_policy import check_single_node_settings, with_node_policy
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
+from manager.validation.preview_inactive import without_replicas_and_backups, without_scheduled_run
+from manager.validation.preview_limits import check_task_count, limit_violations, with_group_defaults
+from manager.validation.preview_policy import PreviewPolicy, check_stays_in_stack, find_preview_policy
 from manager.validation.references import (
     check_image_restorable,
     check_published_ports,
@@ -61,7 +65,7 @@ from manager.validation.references import (
 )
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
-from manager.validation.shared_middlewares import record_middleware_roles
+from manager.validation.shared_middlewares import record_middleware_roles, stack_of
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.volume_hooks import check_hooks_can_run
@@ -74,10 +78,22 @@ def _admit_spec(
     current: Service | None,
     identity: Caller,
     planned: PlannedMiddlewares | None = None,
+    *,
+    keeps_limits: bool = False,
 ) -> ServiceSpec:
-    """Return the form of `spec` to store in `current`, or in a new service. Raises ShoalError if it is rejected."""
+    """Return the form of `spec` to store in `current`, or in a new service. Raises ShoalError if it is rejected.
+
+    With `keeps_limits`, `spec` is a version that is already deployed, so the changed limits of a preview's group do not apply.
+    """
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
     visible = view_for_caller(view, identity, referenced_object_ids(old))
+
+    preview = find_preview_policy(view, stack_of(spec), identity, referenced_object_ids(old))
+    if preview:
+        check_stack_access(preview.stack, identity)
+        identity = preview.identity
+    if current:
+        check_stays_in_stack(view, f"service {old.name}", old.labels, spec.labels)
 
     # 1. Limit the size, and normalize.
     check_service_size(replace(spec, traefik=uses_traefik_labels(view, spec)), old)
@@ -88,8 +104,10 @@ def _admit_spec(
     spec = replace(spec, middleware_roles=roles)
     spec = with_imported_middlewares(view, spec, current, identity, planned)
 
-    # 2. Validate.
+    # 2. Validate. A preview is confined this early, because the advice in later errors does not apply to it.
     check_service_spec(spec)
+    if preview:
+        spec = _confine_preview_spec(preview, spec, service_id, keeps_limits=keeps_limits)
     check_single_node_settings(spec)
 
     # 3. Resolve references.
@@ -109,7 +127,7 @@ def _admit_spec(
         check_hooks_can_run(visible, spec)
 
     # 5. Confine and authorize a deploy user's spec.
-    if identity.role == DEPLOY:
+    if identity.role == DEPLOY and not preview:
         spec = confine_deploy_user_spec(visible, spec)
         if is_same_task_template(spec.task_template, old.task_template):
             spec = replace(spec, confined=old.confined)
@@ -120,14 +138,28 @@ def _admit_spec(
     return spec
 
 
+def _confine_preview_spec(
+    preview: PreviewPolicy, spec: ServiceSpec, service_id: str, *, keeps_limits: bool
+) -> ServiceSpec:
+    spec = without_replicas_and_backups(preview.confine(spec))
+    violations = [*preview.spec_violations(spec)]
+    if not keeps_limits:
+        spec = with_group_defaults(spec, preview.group)
+        violations += limit_violations(spec, preview.group)
+    preview.reject(Service(id=service_id, spec=spec), violations)
+    return spec
+
+
 def admit_new_service(
     view: StoreView, id: str, requested: ServiceSpec, planned: PlannedMiddlewares | None = None
 ) -> Service:
     spec = _admit_spec(view, requested, None, caller.current_caller(), planned)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
     service = with_policy(service)
+    if planned is None:  # the planner counts the tasks of a whole deploy
+        check_task_count(view, None, service)
     if spec.schedule:
-        return reschedule_job(service, service, view.now)
+        return without_scheduled_run(view, reschedule_job(service, service, view.now))
     return replace(service, job_status=JobStatus(last_execution=view.now)) if is_job(service) else service
 
 
@@ -145,6 +177,8 @@ def admit_service_update(
     if not service.canary_state or updated.spec_version != service.spec_version:  # scaling does not take over a canary
         updated = replace(updated, updated_by=identity.name if identity.role == DEPLOY else "")
     updated = _with_released_generation(service, with_stable_version(view, service, updated))
+    if planned is None:
+        check_task_count(view, service, updated)
     return _wake_to_verify_update(view, service, updated)
 
 
@@ -175,10 +209,11 @@ def admit_replica_count(service: Service, count: int) -> Service:
 
 def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, identity: Caller) -> Service:
     """Restore an earlier spec, without waiting for dependencies. This is one step of manager/loops/rollback.py."""
-    spec = _readmit_spec(view, target, service, identity)
+    spec = _readmit_spec(view, target, service, identity, keeps_limits=service.fallback is not None)
     check_image_restorable(view, spec, service.spec)
     version = service.fallback.spec_version if service.fallback else None
     restored = with_policy(apply_service_spec(service, spec, restored_version=version))
+    check_task_count(view, service, restored)
     return without_dependency_wait(advance_job_iteration(view, service, restored))
 
 
@@ -190,8 +225,10 @@ def admit_job_run(view: StoreView, service: Service, args: list[str] | None) -> 
         authorize_run_arguments(view, service, identity)
         container = replace(spec.task_template.container_spec or ContainerSpec(), args=args)
         spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
-    _admit_spec(view, spec, service, identity)
-    return start_job_run(service, view.now, args=args)
+    _admit_spec(view, spec, service, identity, keeps_limits=True)
+    started = start_job_run(service, view.now, args=args)
+    check_task_count(view, service, started)
+    return started
 
 
 def restore_data_retention(view: StoreView, service: Service) -> Service:
@@ -212,7 +249,7 @@ def readmit_service(view: StoreView, service: Service) -> Service:
 
     This is not an update: a job does not run again, a stopped service stays stopped, and the previous spec is kept.
     """
-    spec = _readmit_spec(view, service.spec, service, caller.current_caller())
+    spec = _readmit_spec(view, service.spec, service, caller.current_caller(), keeps_limits=True)
     if is_job(service):
         return replace(service, spec=spec)
     return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
@@ -235,7 +272,7 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
         return service
     try:
         check_web_routes_unclaimed(view, spec, service.spec, service.id)
-        check_added_hostnames_granted(view, service.spec, spec)
+        _check_added_hostnames(view, service.spec, spec)
     except ShoalError:
         spec = replace(spec, traefik_middlewares={})
     if is_job(service) or uses_ingress(spec) == uses_ingress(service.spec):
@@ -243,11 +280,21 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
     return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
 
 
-def _readmit_spec(view: StoreView, stored: ServiceSpec, service: Service, identity: Caller) -> ServiceSpec:
+def _readmit_spec(
+    view: StoreView, stored: ServiceSpec, service: Service, identity: Caller, *, keeps_limits: bool
+) -> ServiceSpec:
     """Admit a stored spec again. Its labels may now claim hostnames that were not checked when it was stored."""
-    spec = _admit_spec(view, stored, service, identity)
-    check_added_hostnames_granted(view, stored, spec)
+    spec = _admit_spec(view, stored, service, identity, keeps_limits=keeps_limits)
+    _check_added_hostnames(view, stored, spec)
     return spec
+
+
+def _check_added_hostnames(view: StoreView, old: ServiceSpec, spec: ServiceSpec) -> None:
+    """Check the routes that a stored spec gains from Traefik labels."""
+    if preview := find_preview_policy(view, stack_of(spec), DAEMON):
+        preview.reject(Service(id="", spec=spec), preview.spec_violations(spec))
+    else:
+        check_added_hostnames_granted(view, old, spec)
 
 
 def advance_job_iteration(view: StoreView, before: Service, after: Service) -> Service:
@@ -255,7 +302,7 @@ def advance_job_iteration(view: StoreView, before: Service, after: Service) -> S
     if not is_job(after):
         return after
     if after.spec.schedule:
-        return reschedule_job(before, after, view.now)
+        return without_scheduled_run(view, reschedule_job(before, after, view.now))
     status = JobStatus(job_iteration=Version(index=current_job_iteration(before) + 1), last_execution=view.now)
     return replace(after, job_status=status)
 

@@ -1,78 +1,47 @@
 """Confines users with the deploy role to objects of their own stacks, with no access to the hosts or to other stacks.
 
 Admission passes each of their service specs to `authorize_spec`. `authorize_changes` checks who owns the objects in a transaction.
-Each field of a service declares its own restrictions (common/model/policy.py).
+The rules are in confinement_policy.py. preview_policy.py extends them for previews, which are confined whoever the caller is.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from functools import cached_property
-from typing import Any, assert_never
+from collections.abc import Sequence
+from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
+from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
-from common.errors import Forbidden, InvalidArgument
-from common.host.capabilities import DEFAULT_CAPABILITIES
+from common.errors import Forbidden
 from common.model import (
-    Config,
-    ContainerSpec,
     Network,
-    RegistryContent,
-    Secret,
     Service,
     ServiceSpec,
     SlotPin,
-    Task,
     TaskSpec,
-    User,
-    UserSpec,
-    Volume,
     VolumePlacement,
 )
 from common.model.kinds import kind_noun
-from common.model.policy import DeclaredField, Rule, Setter, declared_fields
-from common.model.service import NetworkAttachmentConfig
-from common.model.shared import Driver, Mount
-from common.net.registry_address import LOOPBACK_REGISTRY
 from common.project_paths import stack_of_project_volume
-from common.specs.project_mounts import mounted_image
-from common.specs.volume_labels import parse_placement_spec
-from common.text.image_reference import parse_reference
-from common.web.service_routes import explicit_web_routes
-from manager.scheduling.allocator.networks import VNI_OPTION
+from manager.state.previews import find_group_of_stack
 from manager.state.scoped_view import (
-    StackOwnership,
     caller_owns_name,
-    describe_shared_alternative,
     is_shared_across_stacks,
     view_for_caller,
 )
-from manager.state.specs import is_same_task_template, task_template_at_version
 from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
-from manager.store.indices import object_name
-from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns
+from manager.validation.confinement_policy import ConfinementPolicy, describe_role
+from manager.validation.preview_policy import check_preview_objects
 
-ALLOWED_LOG_DRIVERS = ("", "json-file", "local", "journald", "none")  # these keep logs on the node
-_LOG_SIZE_OPTIONS = re.compile(r"(cache-)?(max-size|max-file|compress|disabled)|mode|max-buffer-size")
-_LOG_METADATA_OPTIONS = ("tag", "labels", "labels-regex", "env", "env-regex")
-_LABEL_FREE_ACTION = re.compile(r"\{\{ *\.(Service\.(ID|Name)|(Node|Task)[.\w]+) *\}\}")  # such as {{.Task.Slot}}
 _NAME_PREFIX_ERROR = "must be named STACK_NAME, where STACK is one of your stacks"
-
-
-class PolicyViolation(Forbidden):
-    """An object would have access outside the user's stacks."""
 
 
 def authorize_spec(view: StoreView, current: Service | None, spec: ServiceSpec, identity: Caller) -> None:
     """Raise PolicyViolation if a deploy user is not allowed to store `spec` in `current`, or in a new service."""
-    policy = _ConfinementPolicy(view, identity)
+    policy = ConfinementPolicy(view, identity)
     service = Service(id=current.id if current else "", spec=spec)
     policy.check_owner(service)
     for reason in policy.service_violations(current, service):
@@ -81,16 +50,27 @@ def authorize_spec(view: StoreView, current: Service | None, spec: ServiceSpec, 
 
 def authorize_run_arguments(view: StoreView, service: Service, identity: Caller) -> None:
     """Raise PolicyViolation if a deploy user overrides the arguments of a job that only an admin could have created."""
-    if reason := confinement_violation(view, service.spec.task_template, identity):
-        policy = _ConfinementPolicy(view, identity)
+    if reason := confinement_violation(view, service.spec, service.spec.task_template, identity):
+        policy = ConfinementPolicy(view, identity)
         raise policy.violation_error(service, f"{reason}, so only an admin can override its arguments")
 
 
-def authorize_changes(view: StoreView, changes: Iterable[Change], identity: Caller) -> None:
+def authorize_changes(view: StoreView, changes: Sequence[Change], identity: Caller) -> None:
     """Raise PolicyViolation if the changes touch another stack's objects, or store a restricted network or volume."""
-    if identity.role != DEPLOY:
-        return
-    policy = _ConfinementPolicy(view, identity)
+    if identity.role == DEPLOY:
+        _authorize_deploy_user(view, changes, identity)
+    check_preview_objects(view, changes, identity)
+
+
+def authorize_stack_changes(view: StoreView, stack: str, changes: Sequence[Change], identity: Caller) -> None:
+    """Authorize a deploy of one stack. That of a preview changes no other stack's objects, even if its caller is allowed to."""
+    authorize_changes(view, changes, identity)
+    if find_group_of_stack(view, stack):
+        _authorize_deploy_user(view, changes, Caller(identity.name, DEPLOY, (stack,)))
+
+
+def _authorize_deploy_user(view: StoreView, changes: Sequence[Change], identity: Caller) -> None:
+    policy = ConfinementPolicy(view, identity)
     for change in changes:
         kind: type[Any] = type(change.object)
         before = view.get(kind, change.object.id)
@@ -107,13 +87,13 @@ def _deletes_own_pin(change: Change, identity: Caller) -> bool:
     """Return whether the change deletes a pin that `down --volumes` of the caller's stack makes obsolete."""
     match change:
         case DeleteObject(object=SlotPin() as pin):
-            return pin.stack in identity.stacks and not pin.local_paths
+            return identity.has_stack(pin.stack) and not pin.local_paths
     return False
 
 
 def _records_own_former_mounts(before: StoredObject | None, change: Change, identity: Caller) -> bool:
     """Return whether the change only notes where the caller's stack mounted a volume. The rest of a placement is for admins."""
-    if not isinstance(before, VolumePlacement) or stack_of_project_volume(before.spec.name) not in identity.stacks:
+    if not isinstance(before, VolumePlacement) or not identity.has_stack(stack_of_project_volume(before.spec.name)):
         return False
     match change:
         case PutObject(object=VolumePlacement() as after):
@@ -137,7 +117,7 @@ def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
     if not view_for_caller(view, identity).find(kind, "name", name):
         kind_name = kind_noun(kind)
         raise Forbidden(
-            f"{kind_name} {name} {_NAME_PREFIX_ERROR}: user {identity.name} {_describe_role(identity)}",
+            f"{kind_name} {name} {_NAME_PREFIX_ERROR}: user {identity.name} {describe_role(identity)}",
             (kind_name, name),
         )
 
@@ -158,247 +138,17 @@ def confine_deploy_user_spec(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
 
 
 def check_stack_access(name: str, identity: Caller) -> None:
-    if identity.role == DEPLOY and name not in identity.stacks:
+    if identity.role == DEPLOY and not identity.has_stack(name):
         raise Forbidden(
-            f"access to stack {name} is denied: user {identity.name} {_describe_role(identity)}", ("stack", name)
+            f"access to stack {name} is denied: user {identity.name} {describe_role(identity)}", ("stack", name)
         )
 
 
-def confinement_violation(view: StoreView, template: TaskSpec | None, identity: Caller) -> str:
-    """Describe the first setting in `template` that the caller is not allowed to use, or return ""."""
+def confinement_violation(view: StoreView, spec: ServiceSpec, template: TaskSpec | None, identity: Caller) -> str:
+    """Describe the first setting in `template`, a version of `spec`, that the caller is not allowed to use, or return ""."""
     if identity.role != DEPLOY or template is None:
         return ""
-    return next(_ConfinementPolicy(view, identity).struct_violations(template), "")
-
-
-class _ConfinementPolicy:
-    def __init__(self, view: StoreView, identity: Caller) -> None:
-        self._view = view
-        self._caller = identity
-        self._owners = StackOwnership(view, identity.stacks)
-
-    def check_owner(self, object: StoredObject) -> None:
-        if isinstance(object, RegistryContent):
-            return  # ownership is checked on the records that reference the content
-        stack = self._owners.owner_of(object)
-        if isinstance(object, Task) and not stack:
-            return  # its service was deleted
-        if stack not in self._caller.stacks:
-            raise self.violation_error(object, f"belongs to stack {stack}" if stack else "does not belong to a stack")
-
-    def check_settings(self, after: StoredObject) -> None:
-        """Raise PolicyViolation if a network or volume would have access outside the caller's stacks."""
-        match after:
-            case Network() if after.spec.ingress or VNI_OPTION in after.spec.options:
-                raise self.violation_error(after, "is not allowed to be the ingress network or to set a VXLAN ID")
-            case Volume():
-                for reason in self._name_violations("volume", after.spec.name):
-                    raise self.violation_error(after, reason)
-
-    def service_violations(self, before: Service | None, after: Service) -> Iterator[str]:
-        """Check only the changed settings. Unchanged settings may come from an admin, and must not block the user's scaling."""
-        old_spec, new_spec = (
-            _with_label_routes(before.spec if before else ServiceSpec()),
-            _with_label_routes(after.spec),
-        )
-        for field in declared_fields(ServiceSpec):
-            old, new = getattr(old_spec, field.name), getattr(new_spec, field.name)
-            is_unchanged = is_same_task_template(old, new) if isinstance(new, TaskSpec) else old == new
-            if is_unchanged or field.policy.setter is Setter.MANAGER:
-                continue
-            yield from self._field_violations(field, _added_items(old, new) if isinstance(new, list) else new)
-            # A new template affects only its own tasks and was fully checked above. Other settings also affect running tasks.
-            if before and not isinstance(new, TaskSpec) and _effects(field, new) not in ([], _effects(field, old)):
-                for reason in self._template_violations(self._active_templates(before, after), after):
-                    yield f"{reason}, so only an admin can change its {field.noun}"
-        if before and old_spec.labels != new_spec.labels:
-            readers = filter(self._can_read_labels, self._active_templates(before, after))
-            for reason in self._template_violations(readers, after):
-                yield f"{reason}, so only an admin can change its labels, which its templates can read"
-
-    def _active_templates(self, before: Service, after: Service) -> list[TaskSpec]:
-        """Return every template that the service's tasks are running or could start with."""
-        tasks = self._view.find(Task, "service", before.id)
-        versions = {
-            before.spec_version.index,
-            *(task.spec_version.index for task in tasks if not task.status.state.terminal),
-        }
-        if before.canary_state:
-            versions.add(before.canary_state.previous_spec_version)
-        return [after.spec.task_template, *(task_template_at_version(before, version) for version in versions)]
-
-    def _template_violations(self, templates: Iterable[TaskSpec], service: Service) -> Iterator[str]:
-        for template in templates:
-            for reason in self.struct_violations(template):
-                is_current = template is service.spec.task_template
-                yield reason if is_current else f"still has an earlier version that {reason}"
-
-    def _can_read_labels(self, template: TaskSpec) -> bool:
-        """Return whether a Go template in the container's settings, secrets or configs might expand to a service label."""
-        container = template.container_spec or ContainerSpec()
-        files = (
-            *(self._view.get(Secret, reference.secret_id) for reference in container.secrets),
-            *(self._view.get(Config, reference.config_id) for reference in container.configs),
-        )
-        settings = repr((container.hostname, container.env, container.mounts))
-        return "{{" in _LABEL_FREE_ACTION.sub("", settings) or any(file and file.spec.templating for file in files)
-
-    def struct_violations(self, struct: Struct) -> Iterator[str]:
-        """Describe each setting in `struct`, at any depth, that the caller is not allowed to use."""
-        for field in declared_fields(type(struct)):
-            yield from self._field_violations(field, getattr(struct, field.name))
-
-    def _field_violations(self, field: DeclaredField, value: Any) -> Iterator[str]:
-        policy = field.policy
-        for item in () if value == field.default else _items(value):
-            if policy.setter is Setter.ADMIN and item not in policy.allowed:
-                shows_value = isinstance(item, str) and not isinstance(value, dict) and not policy.mask
-                yield f"is not allowed to set {field.noun}" + (f" {item}" if shows_value else "")
-            if policy.rule:
-                yield from self._rule_violations(policy.rule, field, item)
-            if field.struct:
-                yield from self.struct_violations(item)
-
-    def _rule_violations(self, rule: Rule, field: DeclaredField, value: Any) -> Iterator[str]:
-        match rule:
-            case Rule.REFERENCE:
-                yield from self._reference_violations(value)
-            case Rule.HOSTNAME:
-                yield from self._hostname_violations(value)
-            case Rule.IMAGE:
-                yield from self._image_violations(value)
-            case Rule.CONTAINER_NAME:
-                yield from self._name_violations("the container name", value)
-            case Rule.MOUNT:
-                yield from self._mount_violations(value)
-            case Rule.NETWORK_ALIASES:
-                yield from self._alias_violations(value)
-            case Rule.LOG_DRIVER:
-                yield from _log_driver_violations(value)
-            case Rule.CAPABILITY:
-                if (name := f"CAP_{value.upper().removeprefix('CAP_')}") not in DEFAULT_CAPABILITIES:
-                    yield f"is not allowed to add the capability {name}"
-            case Rule.NOT_NEGATIVE:
-                if value < 0:
-                    yield f"is not allowed to set a negative {field.noun}"
-            case _:
-                assert_never(rule)
-
-    @cached_property
-    def _user(self) -> UserSpec | None:
-        """Return the caller's account. Commits and rollbacks act for users who may have been removed or promoted since."""
-        users = self._view.find(User, "name", self._caller.name)
-        return next((user.spec for user in users if user.spec.role == DEPLOY), None)
-
-    @cached_property
-    def _granted_hostnames(self) -> dict[str, None]:
-        """Return the caller's patterns as an ordered set."""
-        return dict.fromkeys(self._user.web if self._user else ())
-
-    def _hostname_violations(self, name: str) -> Iterator[str]:
-        granted, private = self._granted_hostnames, private_hostname_patterns(self._caller.stacks)
-        if is_hostname_granted(name, granted) or is_hostname_granted(name, private):
-            return
-        reason = f"is not allowed to use the hostname {name}"
-        if self._user:
-            reason += f" (an admin can allow it with `{grant_command(self._user.name, granted, name)}`)"
-        yield reason
-
-    def _mount_violations(self, mount: Mount) -> Iterator[str]:
-        if mount.type not in ("volume", "tmpfs", "image"):
-            yield f"is not allowed to mount {mount.source or mount.target} from the host (use a volume instead)"
-        driver = mount.volume_options.driver_config if mount.volume_options else None
-        if driver is not None and (driver.name not in ("", "local") or driver.options):
-            yield "is not allowed to set a volume driver or driver options, which can expose host directories and devices"
-        if mount.type == "volume" and mount.source:
-            yield from self._name_violations("volume", mount.source)
-        if image := mounted_image(mount):
-            yield from self._image_violations(image)
-        if mount.volume_options:
-            with suppress(ValueError):  # invalid labels have no effect
-                yield from self.struct_violations(parse_placement_spec(mount.source, mount.volume_options.labels))
-
-    def _reference_violations(self, id: str) -> Iterator[str]:
-        view = self._view
-        target = view.get(Network, id) or view.get(Secret, id) or view.get(Config, id)
-        if (
-            isinstance(target, Network | Secret | Config)
-            and not is_shared_across_stacks(target)
-            and self._owners.owner_of(target) not in self._caller.stacks
-        ):
-            yield (
-                f"is not allowed to use {kind_noun(type(target))} {target.spec.name}, which is not in one of your stacks "
-                f"({describe_shared_alternative(type(target))})"
-            )
-
-    def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
-        """Reject foreign aliases on a shared network, where they could capture other stacks' traffic."""
-        network = self._view.get(Network, attachment.target)
-        if network is not None and is_shared_across_stacks(network):
-            for name in attachment.aliases:
-                if self._owners.owner_of_name(name) not in self._caller.stacks:
-                    yield (
-                        f"is not allowed to use the alias {name} on shared network {network.spec.name} (expected "
-                        "STACK_NAME, where STACK is one of your stacks)"
-                    )
-
-    def _name_violations(self, noun: str, name: str) -> Iterator[str]:
-        if self._owners.owner_of_name(name) not in self._caller.stacks:
-            yield f"is not allowed to use {noun} {name} (expected STACK_NAME, where STACK is one of your stacks)"
-
-    def _image_violations(self, name: str) -> Iterator[str]:
-        """Reject other stacks' images. Nodes pull from the cluster registry over loopback, which requires no credentials."""
-        with suppress(InvalidArgument):
-            image = parse_reference(name)
-            stack = self._owners.owner_of_repository(image.path) if LOOPBACK_REGISTRY.match(image.domain) else ""
-            if stack and stack not in self._caller.stacks:
-                yield f"is not allowed to use image {name}, which belongs to stack {stack}"
-
-    def violation_error(self, object: StoredObject, reason: str) -> PolicyViolation:
-        kind, name = kind_noun(type(object)), object_name(object) or object.id
-        return PolicyViolation(
-            f"{kind} {name} {reason}: user {self._caller.name} {_describe_role(self._caller)}",
-            (kind, object.id or name),
-        )
-
-
-def _describe_role(identity: Caller) -> str:
-    return f"has the {DEPLOY} role for {', '.join(identity.stacks)}"
-
-
-def _with_label_routes(spec: ServiceSpec) -> ServiceSpec:
-    return replace(spec, web=[*explicit_web_routes(spec)])
-
-
-def _items(value: Any) -> Iterable[Any]:
-    return value.values() if isinstance(value, dict) else value if isinstance(value, list) else (value,)
-
-
-def _added_items(old: list[Any], new: list[Any]) -> list[Any]:
-    known = set(map(repr, old))  # Structs that hold lists are not hashable
-    return [item for item in new if repr(item) not in known]
-
-
-def _effects(field: DeclaredField, value: Any) -> list[Any]:
-    """Return the settings within a field's value that run code or open connections, if any."""
-    if value == field.default:
-        return []
-    if field.policy.effect:
-        return [value]
-    if field.struct is None:
-        return []
-    members = declared_fields(field.struct)
-    settings = ([_effects(member, getattr(item, member.name)) for member in members] for item in _items(value))
-    return [item for item in settings if any(item)]
-
-
-def _log_driver_violations(driver: Driver) -> Iterator[str]:
-    """Check a log driver. An empty name selects the node's default, which may write to logs shared with host processes."""
-    if driver.name not in ALLOWED_LOG_DRIVERS:
-        yield f"is not allowed to use the log driver {driver.name}"
-    allowed = _LOG_METADATA_OPTIONS if driver.name in ("json-file", "local") else ()
-    if extra := [name for name in driver.options if name not in allowed and not _LOG_SIZE_OPTIONS.fullmatch(name)]:
-        yield (
-            f"is not allowed to set the log options {', '.join(extra)} (allowed are size and rotation options, plus "
-            "tag, labels and env with json-file or local)"
-        )
+    if find_group_of_stack(view, spec.labels.get(STACK_LABEL, "")):
+        return ""  # an admin cannot give a preview more than its users can
+    violations = ConfinementPolicy(view, identity).struct_violations(template)
+    return next((violation.reason for violation in violations), "")

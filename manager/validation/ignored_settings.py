@@ -17,6 +17,7 @@ from common.compose.names import (
     EXPOSE_LABEL,
     NO_AUTOMATIC_ROUTE_LABEL,
     OWNER_VERSIONS_LABEL,
+    PREVIEW_DEFAULTS_LABEL,
     READY_TIMEOUT_LABEL,
     RETAINS_DATA_LABEL,
     VOLUMES_RENEWED_LABEL,
@@ -55,6 +56,7 @@ _REQUIRED_SETTINGS = {  # each key needs one of the listed settings
 _PER_SERVICE_SETTINGS = ("port", "protocol", "proxy_protocol", "weight")  # on a shared route
 _SERVICE_LABELS = (
     WEB_LABEL,
+    PREVIEW_DEFAULTS_LABEL,
     READY_TIMEOUT_LABEL,
     COMPOSE_MODE_LABEL,
     EXPOSE_LABEL,

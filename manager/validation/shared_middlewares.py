@@ -20,6 +20,7 @@ from common.traefik.shared_middlewares import (
     referenced_middlewares,
 )
 from common.web.service_routes import defined_traefik_middlewares
+from manager.state.previews import find_group_of_stack
 from manager.store.base import StoreView
 
 
@@ -60,6 +61,10 @@ class SharedMiddlewareFinder:
 
     def find(self, name: str, candidates: Sequence[ServiceSpec]) -> list[MiddlewareLabels]:
         """Return the definitions to choose from. `candidates` are the services of other stacks that define `name`."""
+        if find_group_of_stack(self._view, self._stack):
+            return []  # a preview neither uses nor provides shared middlewares
+        candidates = [spec for spec in candidates if not find_group_of_stack(self._view, stack_of(spec))]
+
         earlier = next((spec for spec in self._list_earlier_specs() if name in spec.middleware_sources), None)
         stacks = earlier.middleware_sources[name] if earlier else self._chain_sources.get(name, [])
         copy = defined_middlewares(earlier.traefik_middlewares).get(name) if earlier else None
