@@ -1,4 +1,7 @@
-"""Collects the manager's Prometheus metrics and serves them."""
+"""Collects the manager's Prometheus metrics and serves them.
+
+The services, volumes and certificates of previews have no series, so that no alert rule fires for them.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +30,7 @@ from common.model import (
 from common.model.kinds import kind_noun
 from manager.controllers.autoscale.metrics import autoscaled_services
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.findings.previews import find_subject_preview, without_previews
 from manager.loops.base import ControlLoop, Requeue
 from manager.loops.driver import ControlLoopDriver
 from manager.scheduling.scheduler.replicas import replication_lag
@@ -141,7 +145,8 @@ class MetricsEndpoint:
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
         page.add_gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
-        in_use = (obj for obj in view.all(WebCertificate) if obj.chain and names_in_use(view, obj))
+        certificates = (obj for obj in view.all(WebCertificate) if not obj.preview_group)
+        in_use = (obj for obj in certificates if obj.chain and names_in_use(view, obj))
         expiries = {obj.spec.name: obj.not_after.timestamp() for obj in in_use}
         page.add_gauges(
             "web_certificate_not_after_seconds", "Expiry time of the web certificate, in Unix seconds", "name", expiries
@@ -194,7 +199,8 @@ def _add_volume_metrics(page: MetricsPage, view: StoreView) -> None:
         name: lag.total_seconds() for name, p in replicated.items() if (lag := replication_lag(view, p)) is not None
     }
     page.add_gauges("volume_replication_lag_seconds", "Age of the volume's newest replica", "volume", lags)
-    losses = {p.spec.name: float(len(p.losses)) for p in view.find(VolumePlacement, "lost", "true")}
+    lost = view.find(VolumePlacement, "lost", "true")
+    losses = {p.spec.name: float(len(p.losses)) for p in lost if not find_subject_preview(view, p)}
     page.add_gauges("volume_losses", "Number of unacknowledged data losses; absent if there are none", "volume", losses)
 
 
@@ -241,20 +247,17 @@ def _add_transport_metrics(page: MetricsPage, stats: RaftTransportStats) -> None
 
 def _add_service_metrics(page: MetricsPage, view: StoreView, failed: Mapping[str, int]) -> None:
     """Add per-service metrics. `failed` maps service IDs to failure counts. Task gauges exclude jobs and completed tasks."""
-    by_service = {
-        service.spec.name: count_service_tasks(view, service) for service in view.all(Service) if not is_job(service)
-    }
+    services = without_previews(view, view.all(Service))
+    by_service = {service.spec.name: count_service_tasks(view, service) for service in services if not is_job(service)}
     for name, help, count in _TASK_GAUGES:
         page.add_gauges(
             f"service_tasks_{name}", help, "service", {service: count(counts) for service, counts in by_service.items()}
         )
-    waiting = {
-        service.spec.name: float(awaits_approval(service)) for service in view.all(Service) if service.spec.canary
-    }
+    waiting = {service.spec.name: float(awaits_approval(service)) for service in services if service.spec.canary}
     page.add_gauges("service_awaits_approval", "Whether an update is awaiting approval", "service", waiting)
-    _add_job_metrics(page, [service for service in view.all(Service) if service.spec.schedule])
-    _add_autoscale_metrics(page, [*autoscaled_services(view)])
-    failures = [((service.spec.name,), float(failed.get(service.id, 0))) for service in view.all(Service)]
+    _add_job_metrics(page, [service for service in services if service.spec.schedule])
+    _add_autoscale_metrics(page, without_previews(view, autoscaled_services(view)))
+    failures = [((service.spec.name,), float(failed.get(service.id, 0))) for service in services]
     page.add_counters(
         "service_tasks_failed", "Number of task failures reported to this manager", ("service",), failures
     )

@@ -56,7 +56,7 @@ class StatusReport:
         self._color = color
 
     def lines(self) -> list[str]:
-        heading = [*self._heading(), *self._maintenance_section(), *self._request_section()]
+        heading = [*self._heading(), *self._maintenance_section(), *self._request_section(), *self._preview_section()]
         volumes = self._volume_section()
         height = self._limit(HEIGHT) - len(heading) - len(volumes) - len(self._failover_section(0))
         left_by_services = height - len(self._service_section(_UNLIMITED)) - len(self._restart_section(0))
@@ -115,6 +115,15 @@ class StatusReport:
         rows = [[escape_control_chars(line)] for line in lines]
         return _fit_rows(rows, self._limit(_MAX_MAINTENANCE_LINES), "sites in maintenance")
 
+    def _preview_section(self) -> list[str]:
+        previews = self._status.get("Previews")
+        if not previews or not previews["Count"]:
+            return []
+        failing = {problem["Stack"] for problem in previews["Problems"] if not problem["InProgress"]}
+        if not failing:
+            return [f"Previews: {previews['Count']} (see `shoal preview ls`)"]
+        return [f"Previews: {previews['Count']}, {len(failing)} with problems (see `shoal status -p {min(failing)}`)"]
+
     def _request_section(self) -> list[str]:
         if not self._status["Services"]:
             return []
@@ -123,6 +132,8 @@ class StatusReport:
 
     def _service_section(self, height: int) -> list[str]:
         services = sorted(self._status["Services"], key=lambda service: _LEVELS.index(service["Level"]))
+        if not services and self._preview_section():
+            return []
         if not services:
             return ["", "No services are deployed. Run `shoal up` in a directory with a compose file."]
 

@@ -142,6 +142,7 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     - `renew_at`: when the next order is due.
     - `order`: the pending order as the `acme` library serializes it, with its encrypted key, for the next leader to resume.
     - `failures`, `error`, `retry_at`: the consecutive failures, the last error, and the earliest time to retry.
+    - `preview_group`, `ordered_at`: only for previews, the group whose budget it counts against, and when its last order started.
     """
 
     spec: WebCertificateSpec
@@ -155,6 +156,8 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     error: str = msgspec.field(name="Trouble", default="")
     retry_at: datetime = msgspec.field(name="NextTry", default=EPOCH)
     directory: str = ""
+    preview_group: str = ""
+    ordered_at: datetime = EPOCH
 
 
 # The Vault encryption context of each secret field of WebConfig.

@@ -91,6 +91,13 @@ class RequestCountsJson(TypedDict):
     Nodes: int
 
 
+class PreviewsStatusJson(TypedDict):
+    """Summarizes the deployed previews, which the rest of the cluster's status omits."""
+
+    Count: int
+    Problems: list[ProblemJson]
+
+
 class StatusJson(TypedDict):
     Stack: str
     Level: str
@@ -102,4 +109,5 @@ class StatusJson(TypedDict):
     Problems: list[ProblemJson]
     Notices: NotRequired[list[ProblemJson]]  # these may be intended, so they do not affect `Level`
     CannotFailOver: NotRequired[list[BlockedFailoverJson]]
+    Previews: NotRequired[PreviewsStatusJson]  # without `stack`, if the caller can see a preview or a group
     Requests: NotRequired[list[RequestCountsJson]]  # with requests=1

@@ -36,7 +36,7 @@ from manager.api.data_path.runner import check_data_path
 from manager.api.web_doctor import check_web_routes
 from manager.auth.ca.authorizer import PEER_KEY, is_manager_request
 from manager.context import Context
-from manager.findings.finder import create_finder, list_subjects
+from manager.findings.finder import create_finder, list_production_subjects
 from manager.findings.finding import Finding
 from manager.findings.nodes import address_findings
 from manager.findings.store import add_store_failure, check_store
@@ -101,7 +101,7 @@ class DoctorApi(Endpoints):
         """Return the findings and the advice. A check that raises does not hide the others."""
         finder = create_finder(self._context, view)
         checks = [finder.check_cluster, finder.list_advice]
-        checks += (partial(finder.check_subject, subject) for subject in list_subjects(view))
+        checks += (partial(finder.check_subject, subject) for subject in list_production_subjects(view))
 
         def check_cluster(check: Callable[[], list[Finding]]) -> list[DoctorFinding]:
             return [finding.to_doctor_finding() for finding in add_store_failure(check(), store_failure)]

@@ -1,4 +1,4 @@
-"""Reports what would break while a node is offline. Each check in CHECKS is a pure function.
+"""Reports what would break while a node is offline. Each check in CHECKS is a pure function. Previews do not count.
 
 The node itself counts its standalone containers (worker/api/tunnel/ok_to_stop.py).
 """
@@ -15,6 +15,7 @@ from common.api import http
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
+from manager.findings.previews import find_subject_preview, is_preview_content
 from manager.scheduling.scheduler.filters import (
     DiskPressureFilter,
     NodeFilterPipeline,
@@ -121,7 +122,7 @@ def _is_reachable(node: Node) -> bool:
 def check_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report services that run only on this node, and jobs that would be interrupted."""
     view = state.view
-    running = {task.service_id: task for task in view.find(Task, "node", node.id) if _is_running(task)}
+    running = {task.service_id: task for task in _running_production_tasks(view, node)}
     loads = NodeLoadCache().node_loads(view) if running else []
     for id, task in running.items():
         service = view.get(Service, id)
@@ -131,7 +132,7 @@ def check_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFindi
 
 def check_ordered_services(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report `one_by_one` services that already have an unhealthy replica: a database may not survive losing two."""
-    for task in filter(_is_running, state.view.find(Task, "node", node.id)):
+    for task in _running_production_tasks(state.view, node):
         service = state.view.get(Service, task.service_id)
         if service and (other := find_unhealthy_sibling_task(state.view, service, task.slot)):
             name = service.spec.name
@@ -139,6 +140,13 @@ def check_ordered_services(state: ClusterCheckInput, node: Node) -> Iterator[Doc
                 f"{name}.{task.slot} runs on this node and {name}.{other.slot} is unhealthy: both would be unavailable"
             )
             yield DoctorFinding(level=WARNING, topic="services", text=text, next=f"check `shoal service ps {name}`")
+
+
+def _running_production_tasks(view: StoreView, node: Node) -> Iterator[Task]:
+    for task in filter(_is_running, view.find(Task, "node", node.id)):
+        service = view.get(Service, task.service_id)
+        if service and not find_subject_preview(view, service):
+            yield task
 
 
 def _is_running(task: Task) -> bool:
@@ -192,9 +200,9 @@ def _single_copy_volumes(view: StoreView, service: Service, task: Task, node: No
 
 def check_registry_blobs(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report registry blobs that only this node stores."""
-    if state.view.count(Node) > 1 and (
-        count := sum(content.holders == [node.id] for content in state.view.find(RegistryContent, "node", node.id))
-    ):
+    view = state.view
+    only_here = (content for content in view.find(RegistryContent, "node", node.id) if content.holders == [node.id])
+    if view.count(Node) > 1 and (count := sum(not is_preview_content(view, content) for content in only_here)):
         text = f"cluster registry blobs stored only on this node: {count}. Images that use them could not be pulled"
         hint = "wait for replication to finish: `shoal registry df` shows pending nodes"
         yield DoctorFinding(level=WARNING, topic="registry", text=text, next=hint)

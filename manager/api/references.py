@@ -10,19 +10,21 @@ from aiohttp import web
 
 from common.api import http
 from common.errors import InvalidArgument
-from common.model import Node, Service, Stack
+from common.model import Node, PreviewGroup, Service, Stack
 from common.protocol import references
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.responses.cluster import ReferenceJson
 from common.volume_inheritance import can_inherit
 from manager.api.base import Endpoints
 from manager.state.lookup import find_object
+from manager.state.preview_objects import is_image_name_kept
 from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
 from manager.state.slot_volumes import find_volume_heir
 from manager.store.base import StoreView
 from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind, unpinned_tag_key
 
 PATH = "/shoal/v1/cluster/references"
+_HOLDER_KINDS = {Service: "service", Stack: "stack", PreviewGroup: "preview group"}
 
 
 class ReferencesApi(Endpoints):
@@ -30,7 +32,7 @@ class ReferencesApi(Endpoints):
         return [web.get(PATH, self.list)]
 
     async def list(self, request: web.Request) -> web.Response:
-        """List the services and stacks that need a resource. `kind` and `name` narrow the list."""
+        """List the services, stacks and preview groups that need a resource. `kind` and `name` narrow the list."""
         kind = request.query.get("kind", "")
         if not (kinds := [known for known in get_args(ResourceKind) if kind in ("", known)]):
             raise InvalidArgument(f"invalid kind {kind!r}: use {', '.join(get_args(ResourceKind))}")
@@ -54,7 +56,7 @@ def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) 
         {
             "ResourceKind": kind,
             "Resource": resource,
-            "Kind": "service" if isinstance(holder, Service) else "stack",
+            "Kind": _HOLDER_KINDS[type(holder)],
             "ID": holder.id,
             "Name": holder.spec.name,
             "Reason": reason,
@@ -62,7 +64,7 @@ def _references_json(view: StoreView, kinds: Iterable[ResourceKind], name: str) 
         for kind in kinds
         for resource in _select_resources(view, kind, name)
         for holder, reason, _ in find_references(view, kind, resource)
-        if isinstance(holder, Service | Stack)
+        if isinstance(holder, Service | Stack | PreviewGroup)
     ]
 
 
@@ -83,6 +85,8 @@ def _referenced_names(view: StoreView, query: ReferenceQuery) -> list[str]:
 
 
 def _is_referenced(view: StoreView, query: ReferenceQuery, candidate: PruneCandidate) -> bool:
+    if query.removed_preview_id:
+        return is_image_name_kept(view, candidate.name, query.removed_preview_id)
     if query.ignore_pinned_tags and "@" not in candidate.name:
         return is_tag_needed(view, unpinned_tag_key(candidate.name))
     if not candidate.service_id:

@@ -12,7 +12,7 @@ from common.api.response_values import optional_struct_json, optional_timestamp_
 from common.auth import caller
 from common.compose.service_names import display_service_name
 from common.errors import NotFound, Unavailable
-from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement
+from common.model import EPOCH, Cluster, Node, Preview, PreviewGroup, Service, Stack, VolumePlacement
 from common.model.stack import ROLLED_BACK
 from common.reasons import ErrorCode
 from common.responses.stacks import SourceJson
@@ -31,8 +31,9 @@ from manager.api.base import Endpoints
 from manager.api.services import MAX_INLINE_SERVICES
 from manager.api.web import service_urls
 from manager.dispatcher.request_counts import count_requests
-from manager.findings.finder import Subject, create_finder
+from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
+from manager.findings.previews import find_subject_preview, without_previews
 from manager.findings.services import describe_service_state, service_notices
 from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
@@ -73,19 +74,47 @@ class StatusApi(Endpoints):
             raise NotFound(f"nothing found in stack: {stack_name}", ("stack", stack_name), code=ErrorCode.NO_SUCH_STACK)
 
         stacks = _select_stacks(self._context.view, stack_name)
+        has_previews = any(self._context.view.all(PreviewGroup)) or any(self._context.view.all(Preview))
+        build = self._status_with_previews_json if has_previews and not stack_name else self._status_json
         checked_nodes = 0 if stack_name else view.count(Node)
         if len(services) + checked_nodes <= MAX_INLINE_SERVICES:
-            status = self._status_json(view, services, stacks, stack_name, store_failure)
+            status = build(view, services, stacks, stack_name, store_failure)
         else:
             frozen = self._context.store.frozen_view()
-            status = await asyncio.to_thread(self._status_json, frozen, services, stacks, stack_name, store_failure)
+            status = await asyncio.to_thread(build, frozen, services, stacks, stack_name, store_failure)
 
         if store_failure:
             _omit_host_ports(status)
         elif http.query_bool(request, "requests"):
             query_loads = self._context.dispatcher.query_loads
-            status["Requests"] = await count_requests(self._context.store.view(), stacks, query_loads)
+            counted = stacks if stack_name else _production_stacks(view, stacks)
+            status["Requests"] = await count_requests(self._context.store.view(), counted, query_loads)
         return http.json_response(status)
+
+    def _status_with_previews_json(
+        self,
+        view: StoreView,
+        services: Sequence[Service],
+        stacks: Sequence[Stack],
+        stack_name: str,
+        store_failure: Finding | None,
+    ) -> StatusJson:
+        """Build the response for production, and add a summary of the previews that does not affect its level."""
+        production = without_previews(view, services)
+        status = self._status_json(view, production, _production_stacks(view, stacks), stack_name, store_failure)
+
+        finder = create_finder(self._context, view)
+        subjects: list[Subject] = [*services, *stacks, *_volume_placements(view, services)]
+        previews = set()
+        findings = []
+        for subject in subjects:
+            if preview := find_subject_preview(view, subject):
+                previews.add(preview)
+                findings += finder.check_subject(subject)
+
+        problems = [_finding_json(finding, previews) for finding in order_findings(findings)]
+        status["Previews"] = {"Count": len(previews), "Problems": problems}
+        return status
 
     def _status_json(
         self,
@@ -133,6 +162,10 @@ class StatusApi(Endpoints):
 def _select_stacks(view: StoreView, stack_name: str) -> list[Stack]:
     stacks = view.find(Stack, "name", stack_name) if stack_name else view.all(Stack)
     return sorted(stacks, key=lambda stack: stack.spec.name)
+
+
+def _production_stacks(view: StoreView, stacks: Iterable[Stack]) -> list[Stack]:
+    return [stack for stack in stacks if not find_subject_preview(view, stack)]
 
 
 def _select_services(view: StoreView, stack_name: str) -> list[Service]:

@@ -16,6 +16,7 @@ from common.net.outbound import outbound_request
 from common.protocol.checkup import UNKNOWN, WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.previews import without_previews
 from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name, summarize_names
 from manager.state.web_certificates import get_web_config
@@ -28,8 +29,9 @@ CA_REQUEST_TIMEOUT = 10.0  # seconds
 
 async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: HostnameChecker) -> list[DoctorFinding]:
     """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
-    routes = [route for service in services_with_routes(view) for route in explicit_web_routes(service.spec)]
-    hosts = public_hostnames(services_with_routes(view))
+    services = without_previews(view, services_with_routes(view))
+    routes = [route for service in services for route in explicit_web_routes(service.spec)]
+    hosts = public_hostnames(services)
     if not hosts:
         return []
     prober = ProxyProber.from_view(view)

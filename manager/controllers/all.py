@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from manager.context import Context
 from manager.controllers.autoscale.autoscaler import Autoscaler
-from manager.controllers.certificates.controller import AcmeContactUpdater, CertificateIssuer, CertificatePlanner
+from manager.controllers.certificates.controller import (
+    AcmeContactUpdater,
+    CertificateIssuer,
+    CertificatePlanner,
+    PreviewCertificateIssuer,
+)
 from manager.controllers.cluster_backups import CaptureBackup, ClusterBackupController
 from manager.controllers.compose_imports import ComposeImportController
 from manager.controllers.gitops import GitOpsController
@@ -46,5 +51,6 @@ def all_controllers(
         AlertNotifier(context, send_notification),
         CertificatePlanner(context.store),
         CertificateIssuer(context.store, context.vault),
+        PreviewCertificateIssuer(context.store, context.vault),
         AcmeContactUpdater(context.store, context.vault),
     ]

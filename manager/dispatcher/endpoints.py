@@ -10,7 +10,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.compose.unhealthy import keeps_running_unhealthy
-from common.model import Network, Node, PortConfig, Service, Task, TaskState
+from common.model import Network, Node, PortConfig, Preview, PreviewGroup, Service, Task, TaskState, WebRoute
 from common.model.list_index import BY_NETWORK_ID, BY_TARGET, find_entries
 from common.model.service import NetworkAttachmentConfig
 from common.model.task import UNIX_SOCKET_PORT
@@ -19,7 +19,10 @@ from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
 from manager.state.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
+from manager.state.lookup import stack_name_of
 from manager.state.maintenance import apply_maintenance
+from manager.state.preview_routes import protect_preview_routes
+from manager.state.previews import find_group_of_stack
 from manager.state.replacement import is_replacing_task
 from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas, is_job, is_on_lost_node
@@ -48,7 +51,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
     if service is None or network is None or not (_vip(service, network_id) or _attachments(service, network_id)):
         return None
     ports = _ingress_ports(service) if network.spec.ingress else []
-    web = [*all_web_routes(service.spec)] if network.spec.ingress else []
+    web = _proxy_routes(view, service) if network.spec.ingress else []
     if network.spec.ingress and (service.unpublished or not (ports or web)):
         return None
     backends = list(_backends(view, service, network_id, is_ingress=network.spec.ingress))
@@ -72,6 +75,19 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         is_dormant=_is_dormant(view, service, backends),
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
     )
+
+
+def _proxy_routes(view: StoreView, service: Service) -> list[WebRoute]:
+    routes = all_web_routes(service.spec)
+    if group := find_group_of_stack(view, stack_name_of(service)):
+        return protect_preview_routes(group.spec, routes)
+    return [*routes]
+
+
+def endpoints_affected_by_preview_group(view: StoreView, group: PreviewGroup) -> Iterable[str]:
+    for preview in view.find(Preview, "group", group.spec.name):
+        for service in view.find(Service, "stack", preview.spec.name):
+            yield from (endpoint_id(service.id, network_id) for network_id in networks_of_service(service))
 
 
 def _required_service_names(service: Service) -> tuple[str, ...]:
@@ -123,7 +139,8 @@ def _ingress_ports(service: Service) -> list[PortConfig]:
 def without_automatic_route(view: StoreView, endpoint: ServiceEndpoint) -> ServiceEndpoint:
     """Return the endpoint for a node that must not take ports 80 and 443 for a route that no user asked for."""
     service = view.get(Service, endpoint.service_id)
-    explicit = {route.host_path for route in explicit_web_routes(service.spec)} if service else set()
+    declared = explicit_web_routes(service.spec) if service else ()
+    explicit = {address for route in declared for address in (route.host_path, *route.redirect_from)}
     routes = [route for route in endpoint.web if route.host_path in explicit or not is_localhost_name(route.host)]
     return replace(endpoint, web=routes)
 

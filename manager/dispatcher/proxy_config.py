@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Callable, Iterable, Iterator
 
 from common.errors import InvalidArgument
-from common.model import Certificate, Cluster, Config, Secret, Service, WebCertificate, WebConfig
+from common.model import Certificate, Cluster, Config, PreviewGroup, Secret, Service, WebCertificate, WebConfig
 from common.protocol.wire import WebSettings
 from common.web.service_routes import all_web_routes, route_secret_and_config_ids
 from manager.store.base import ObjectChange, StoreView
@@ -26,13 +26,15 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         return {secret.id: unseal_secret(secret).spec.data for secret in secrets if secret}
 
     configs = [view.get(Config, id) for id in dict.fromkeys(id for route in routes for id in route.errors.values())]
+    passwords = [route.basic_auth_secret for route in routes]
+    passwords += (group.spec.basic_auth_secret for group in view.all(PreviewGroup))
     return WebSettings(
         probe_token=cluster_probe_token(view),
         thumbprint=config.thumbprint,
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
         health_port=config.health_port,
-        accounts=read_secrets(route.basic_auth_secret for route in routes),
+        accounts=read_secrets(passwords),
         client_cas=read_secrets(route.client_ca for route in routes),
         pages={config.id: config.spec.data for config in configs if config},
     )
@@ -76,6 +78,8 @@ def affected_proxy_object_ids(change: ObjectChange) -> Iterable[str]:
     match change.object:
         case WebCertificate(id=id):
             return (id,)
+        case PreviewGroup():
+            return (SETTINGS_ID,)
         case Cluster():
             configs = [object.web for object in (before, after) if isinstance(object, Cluster)]
             return (SETTINGS_ID,) if len(configs) < 2 or configs[0] != configs[1] else ()

@@ -19,6 +19,7 @@ from common.model import (
     Config,
     Network,
     Node,
+    PreviewGroup,
     RegistryContent,
     Secret,
     Service,
@@ -151,6 +152,8 @@ class SubscriptionIndex:
                 self._mark_volume(id)
             case VolumePlacement():
                 self._mark_placement(change)
+            case PreviewGroup() as group:
+                self.mark_endpoints_dirty(endpoints.endpoints_affected_by_preview_group(view, group))
             case ClusterCredentials():
                 for id in registry_auth.services_using_credentials(view, change.object):
                     self._mark_credentials(view, id)

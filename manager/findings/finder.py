@@ -21,6 +21,7 @@ from manager.findings.cluster import cluster_findings
 from manager.findings.expiry import UnsealSecret
 from manager.findings.finding import Finding, SubjectType
 from manager.findings.nodes import ingress_findings, node_findings, probe_findings
+from manager.findings.previews import assign_to_preview, find_subject_preview
 from manager.findings.services import service_findings
 from manager.findings.stacks import stack_findings
 from manager.findings.verdict import ServiceAssessor, ServiceVerdict
@@ -52,6 +53,12 @@ class Finder:
         return self._verdicts[service.id]
 
     def check_subject(self, subject: Subject) -> list[Finding]:
+        findings = self._subject_findings(subject)
+        if findings and (preview := find_subject_preview(self._view, subject)):
+            return [assign_to_preview(finding, preview) for finding in findings]
+        return findings
+
+    def _subject_findings(self, subject: Subject) -> list[Finding]:
         if isinstance(subject, Stack):
             return [*stack_findings(self._view, subject)]
         if isinstance(subject, VolumePlacement):
@@ -66,14 +73,16 @@ class Finder:
         return [*cluster_findings(self._view, uses_raft=self._uses_raft)]
 
     def check_all(self) -> list[Finding]:
-        findings = [finding for subject in list_subjects(self._view) for finding in self.check_subject(subject)]
+        """Return the findings of the cluster, which exclude those of previews."""
+        subjects = list_production_subjects(self._view)
+        findings = [finding for subject in subjects for finding in self.check_subject(subject)]
         if self._view.count(Receiver):  # otherwise nodes are not polled, and their results are outdated
             for node in self._view.all(Node):
                 findings += probe_findings(node, node.failed_checks)
         return order_findings([*findings, *self.check_cluster()])
 
     def check_applications(self, subjects: Sequence[Subject]) -> list[Finding]:
-        """Return the part of `check_all` that concerns these services, stacks and volumes."""
+        """Return the findings that concern these services, stacks and volumes."""
         findings = [finding for subject in subjects for finding in self.check_subject(subject)]
         has_routes = any(isinstance(each, Service) and explicit_web_routes(each.spec) for each in subjects)
         for node in self._view.find(Node, "ingress_error", "true"):
@@ -94,6 +103,10 @@ def create_finder(context: Context, view: StoreView) -> Finder:
 
 def list_subjects(view: StoreView) -> list[Subject]:
     return [subject for kind in SUBJECT_CLASSES for subject in view.all(kind)]
+
+
+def list_production_subjects(view: StoreView) -> list[Subject]:
+    return [subject for subject in list_subjects(view) if not find_subject_preview(view, subject)]
 
 
 def order_findings(findings: Iterable[Finding]) -> list[Finding]:

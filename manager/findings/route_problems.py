@@ -7,13 +7,16 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from common.auth import caller
-from common.model import Node, Service, Task, TaskState, WebCertificate, WebRoute
+from common.model import Node, Service, Task, TaskState, WebCertificate, WebCertificateSpec, WebRoute
 from common.protocol.checkup import ERROR, WARNING
 from common.web.idn import display_hostname
 from common.web.service_routes import acme_hostnames, closed_traefik_paths
 from manager.findings.web_details import PORT_CONFLICT_HINT
+from manager.state.certificate_budget import find_budget_wait
 from manager.state.health import ServiceHealth
-from manager.state.lookup import node_name, redact_if_hidden
+from manager.state.lookup import node_name, redact_if_hidden, stack_name_of
+from manager.state.preview_routes import describe_route_conflict
+from manager.state.previews import find_group_of_stack
 from manager.state.problems import (
     CERTIFICATE,
     PORT,
@@ -30,6 +33,7 @@ from manager.state.scale import wakes_on_request
 from manager.state.slots import desired_replicas, reported_task_status, should_task_run
 from manager.state.web_certificates import find_serving_certificate, is_from_previous_ca
 from manager.store.base import StoreView
+from manager.store.resource_keys import resource_key
 from manager.validation.web import describe_unreachable_forward_auth
 
 _CERTIFICATE_PENDING = "certificate issuance is pending"
@@ -71,6 +75,10 @@ def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> 
     if error := describe_unreachable_forward_auth(view, route):
         yield ServiceProblem(ROUTE, ERROR, error)
 
+    group = find_group_of_stack(view, stack_name_of(service))
+    if group and (conflict := describe_route_conflict(group.spec, route)):
+        yield ServiceProblem(ROUTE, ERROR, f"closed because {conflict}", "remove the route's setting, and deploy again")
+
     proxy_errors = _proxy_errors(view, route)
     if proxy_errors and caller.current_caller().role == caller.VIEW:  # HAProxy quotes the settings that it rejects
         proxy_errors = ["the proxy rejected a setting of this route: the view role cannot see the details"]
@@ -105,15 +113,29 @@ def find_proxy_problems(view: StoreView) -> list[ServiceProblem]:
 
 
 def find_acme_certificates(view: StoreView, route: WebRoute) -> dict[str, WebCertificate | None]:
-    return {host: find_serving_certificate(view, host) for host in acme_hostnames([route])}
+    return {host: _find_certificate(view, host) for host in acme_hostnames([route])}
+
+
+def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
+    """Return the hostname's certificate. That of a preview is anticipated, so that `up` can report a wait for the budget."""
+    if certificate := find_serving_certificate(view, host):
+        return certificate
+    for service in view.find(Service, "uses", resource_key("certificate", host)):
+        if group := find_group_of_stack(view, stack_name_of(service)):
+            spec = WebCertificateSpec(name=host, names=[host])
+            return WebCertificate(id="", spec=spec, preview_group=group.spec.name)
+    return None
 
 
 def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProblem]:
     certificates = find_acme_certificates(view, route)
     own = certificates.get(route.host)
     has_failed = own is not None and own.not_after <= view.now and bool(own.error or own.chain)
+    is_over_budget = any(_describe_budget_wait(view, certificate) for certificate in certificates.values())
     for error, is_pending in _acme_errors(view, route, certificates):
-        if is_pending:
+        if is_over_budget:
+            remedy = "wait, or use the group's wildcard, which covers NAME-NUMBER.DOMAIN after `shoal web update --dns`"
+        elif is_pending:
             remedy = "wait, and check again with `shoal status`"
         else:
             remedy = f"fix the cause, then retry with `shoal web renew {route.host}`"
@@ -136,21 +158,32 @@ def _acme_errors(
 ) -> Iterator[tuple[str, bool]]:
     """Yield (error, whether the first order is pending) for the route's host, then for `redirect_from` hostnames that differ."""
     if host_error := _acme_error(view, certificates[route.host]) if certificates else "":
-        yield host_error, _is_pending(certificates[route.host])
+        yield host_error, _is_pending(view, certificates[route.host])
     for host, certificate in certificates.items():
         if (error := _acme_error(view, certificate)) not in ("", host_error):
-            yield f"{display_hostname(host)}: {error}", _is_pending(certificate)
+            yield f"{display_hostname(host)}: {error}", _is_pending(view, certificate)
     if not certificates:  # ACME is used only if the route's own host is public
         for host in acme_hostnames(replace(route, host=name, redirect_from=[]) for name in route.redirect_from):
             error = f"{display_hostname(host)} gets no certificate because it redirects to a private hostname: give it its own route"
             yield error, False
 
 
-def _is_pending(certificate: WebCertificate | None) -> bool:
+def _describe_budget_wait(view: StoreView, certificate: WebCertificate | None) -> str:
+    if certificate is None or certificate.not_after > view.now:
+        return ""
+    wait = find_budget_wait(view, certificate)
+    return f"waiting for a certificate: {wait.reason}" if wait else ""
+
+
+def _is_pending(view: StoreView, certificate: WebCertificate | None) -> bool:
+    if _describe_budget_wait(view, certificate):
+        return False
     return certificate is None or not (certificate.chain or certificate.error)
 
 
 def _acme_error(view: StoreView, certificate: WebCertificate | None) -> str:
+    if wait := _describe_budget_wait(view, certificate):
+        return wait
     if certificate is None or not certificate.chain:
         return (certificate.error if certificate else "") or _CERTIFICATE_PENDING
     renewal = f"renewal failed: {certificate.error}" if certificate.error else "renewal is pending"

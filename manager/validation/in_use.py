@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from common.errors import Conflict, Forbidden, InvalidArgument
-from common.model import Config, Network, Secret, Service, Task
+from common.model import Config, Network, PreviewGroup, Secret, Service, Task
 from manager.state.lookup import redact_if_hidden
 from manager.state.references import ReferenceReason, describe_holder, find_references, referencing_services
 from manager.state.slots import should_task_run
@@ -48,3 +48,7 @@ def check_secret_or_config_unused(view: StoreView, object: Secret | Config) -> N
     if users := sorted({redact_if_hidden(view, service, service.spec.name) for service in services}):
         plural = "services" if len(users) > 1 else "service"
         raise InvalidArgument(f"{kind} '{object.spec.name}' is in use by the following {plural}: {', '.join(users)}")
+    for reference in references:
+        if isinstance(reference.holder, PreviewGroup):
+            holder = describe_holder(view, reference)
+            raise InvalidArgument(f"{kind} '{object.spec.name}' is in use as the password of {holder}")

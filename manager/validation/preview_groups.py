@@ -30,8 +30,10 @@ from common.previews import iter_preview_prefixes
 from manager.registry.queries import repository_names
 from manager.scheduling.scheduler.constraints import parse_constraint
 from manager.state.bootstrap import is_predefined_network
+from manager.state.certificate_budget import MAX_PREVIEW_ORDERS
 from manager.state.lookup import require_object, summarize_names
-from manager.state.previews import find_reserving_preview
+from manager.state.previews import find_group_of_stack, find_reserving_preview
+from manager.state.references import find_references
 from manager.state.scoped_view import StackOwnership
 from manager.store.base import StoreView
 from manager.validation.service import MIN_CPUS, MIN_MEMORY
@@ -61,12 +63,32 @@ def admit_preview_group(view: StoreView, spec: PreviewGroupSpec, current: Previe
 
     if spec.basic_auth_secret:
         spec = replace(spec, basic_auth_secret=require_object(view, Secret, spec.basic_auth_secret).id)
-    return replace(
+    spec = replace(
         spec,
         networks=_resolve_names(view, Network, spec.networks, old.networks),
         secrets=_resolve_names(view, Secret, spec.secrets, old.secrets),
         configs=_resolve_names(view, Config, spec.configs, old.configs),
     )
+    _check_passwords_unreadable(view, spec)
+    return spec
+
+
+def _check_passwords_unreadable(view: StoreView, spec: PreviewGroupSpec) -> None:
+    """Raise InvalidArgument if a group's password is listed by any group, or is owned or used by a preview."""
+    groups = [spec, *(group.spec for group in view.all(PreviewGroup) if group.spec.name != spec.name)]
+    listed = {name for group in groups for name in group.secrets}
+    for group in groups:
+        secret = view.get(Secret, group.basic_auth_secret)
+        if secret is None:
+            continue
+
+        stacks = [reference.stack for reference in find_references(view, "secret", secret.id) if reference.is_active]
+        stacks.append(StackOwnership(view).owner_of(secret))
+        if secret.spec.name in listed or any(find_group_of_stack(view, stack) for stack in stacks):
+            raise InvalidArgument(
+                f"previews could read secret {secret.spec.name}, the password of preview group {group.name}: "
+                "use a separate secret for --basic-auth"
+            )
 
 
 def check_group_removable(view: StoreView, name: str) -> None:
@@ -106,6 +128,12 @@ def _check_limits(spec: PreviewGroupSpec) -> None:
     for flag, value, minimum, text in minimums:
         if value < minimum:
             raise InvalidArgument(f"invalid {flag} for preview group {spec.name}: must be at least {text}")
+
+    if spec.max_certificates > MAX_PREVIEW_ORDERS:
+        raise InvalidArgument(
+            f"invalid --max-certificates for preview group {spec.name}: must be at most {MAX_PREVIEW_ORDERS}. "
+            "With `shoal web update --dns`, all previews share one wildcard certificate"
+        )
 
     if max(map(len, (spec.constraints, spec.networks, spec.secrets, spec.configs))) > MAX_LIST_LENGTH:
         raise InvalidArgument(

@@ -8,14 +8,16 @@ from contextlib import suppress
 from importlib import import_module
 
 import structlog
+from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import Cluster, Node, Service, WebCertificate
+from common.model import Cluster, Node, PreviewGroup, Service, WebCertificate
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
 from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.proxy_config import affected_proxy_object_ids
+from manager.state.certificate_budget import find_budget_wait
 from manager.state.vault import Vault
 from manager.state.web_certificates import get_web_config, names_in_use
 from manager.store.base import ObjectChange, PutObject, Store, StoreView
@@ -25,6 +27,7 @@ BATCH_DELAY = 2.0  # seconds; hostnames added within this window share a certifi
 POLL_INTERVAL = 3600.0  # maximum seconds between checks, in case the clock is adjusted
 ARI_CHECK_INTERVAL = 6 * 3600.0  # seconds between renewal information requests (RFC 9773)
 MAX_CONCURRENT_ORDERS = 10
+MAX_CONCURRENT_PREVIEW_ORDERS = 5
 MAX_CONCURRENT_RETRIES = 3  # orders that failed before leave the remaining slots to the others
 ISSUING_MODULE = "manager.controllers.certificates.issuing"  # imported on first use: its libraries take 20 MB
 
@@ -34,7 +37,7 @@ log = structlog.get_logger()
 class CertificatePlanner(Controller):
     """Creates and deletes certificate records as the routes' hostnames change and certificates expire."""
 
-    name, kinds = "certificate planner", (WebCertificate, Cluster, Service, Node)
+    name, kinds = "certificate planner", (WebCertificate, Cluster, Service, Node, PreviewGroup)
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -78,7 +81,10 @@ class AcmeContactUpdater(Controller):
 class CertificateIssuer(Controller):
     """Orders each certificate when it is due and a route uses it. The keys are certificate IDs."""
 
-    name, kinds, max_concurrent = "certificates", (WebCertificate, Cluster, Service), MAX_CONCURRENT_ORDERS
+    name = "certificates"
+    kinds = (WebCertificate, Cluster, Service, PreviewGroup)
+    max_concurrent = MAX_CONCURRENT_ORDERS
+    serves_previews = False
 
     def __init__(self, store: Store, vault: Vault) -> None:
         self._store = store
@@ -99,7 +105,8 @@ class CertificateIssuer(Controller):
 
     async def sync(self, key: str) -> float | None:
         view = self._store.view()
-        if (certificate := view.get(WebCertificate, key)) is None:
+        certificate = view.get(WebCertificate, key)
+        if certificate is None or bool(certificate.preview_group) != self.serves_previews:
             self._next_ari_check.pop(key, None)
             return None
         if not (names := names_in_use(view, certificate)):
@@ -151,3 +158,30 @@ class CertificateIssuer(Controller):
             log.warning("failed to obtain certificate", names=certificate.spec.names, reason=error.message)
             if not desired.have_order_settings_changed(config, get_web_config(self._store.view())):
                 await self._record_order_failure(certificate.id, error)
+
+
+class PreviewCertificateIssuer(CertificateIssuer):
+    """Orders the certificates of previews within their budget. It has its own slots, so production's orders never wait for it."""
+
+    name = "preview certificates"
+    max_concurrent = MAX_CONCURRENT_PREVIEW_ORDERS
+    serves_previews = True
+
+    def __init__(self, store: Store, vault: Vault) -> None:
+        super().__init__(store, vault)
+        self._budget_lock = asyncio.Lock()
+
+    async def _issue_or_record_failure(self, certificate: WebCertificate) -> None:
+        if await self._reserve_budget(certificate):
+            await super()._issue_or_record_failure(certificate)
+
+    async def _reserve_budget(self, certificate: WebCertificate) -> bool:
+        """Count the order before it is placed. Return False if the budget is used up or the certificate was deleted."""
+        async with self._budget_lock:
+            view = self._store.view()
+            if find_budget_wait(view, certificate):
+                return False
+            await update_certificate(
+                self._store, certificate.id, lambda cert: [PutObject(replace(cert, ordered_at=view.now))]
+            )
+        return self._store.view().get(WebCertificate, certificate.id) is not None

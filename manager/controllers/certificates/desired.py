@@ -1,21 +1,35 @@
 """Computes which certificates should exist and when each is due. This module does no I/O.
 
 Hostnames added together share a certificate, to minimize orders. Hostnames that fail validation are split off, so that they do
-not delay the others. A name that is split off keeps the chain and key that it had.
+not delay the others. A name that is split off keeps the chain and key that it had. A preview never shares an order with another
+stack, and production never depends on a preview's certificate.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from common.aio.backoff import backoff_delay
 from common.ids import random_object_id
-from common.model import EPOCH, WebCertificate, WebCertificateSpec, WebConfig
+from common.model import EPOCH, Service, WebCertificate, WebCertificateSpec, WebConfig
 from common.web.service_routes import covers_hostname
 from manager.controllers.certificates.account import AcmeError
+from manager.state.certificate_budget import (
+    MAX_CERTIFICATES_PER_WEEK,
+    WEEK,
+    find_budget_wait,
+    list_domain_certificates,
+    list_issuance_times,
+    next_time_within_limit,
+    registered_domain,
+)
+from manager.state.lookup import stack_name_of
+from manager.state.preview_wildcards import preview_groups_by_wildcard
+from manager.state.previews import find_group_of_stack
 from manager.state.vault import Vault
 from manager.state.web_certificates import (
     hostnames_needing_certificates,
@@ -24,10 +38,9 @@ from manager.state.web_certificates import (
     is_overdue,
 )
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.store.resource_keys import resource_key
 
 MAX_NAMES_PER_CERTIFICATE = 25  # Let's Encrypt's limit for its shortest-lived certificates
-WEEK = timedelta(days=7)
-MAX_CERTIFICATES_PER_WEEK = 45  # per domain; Let's Encrypt allows 50, excluding renewals
 # exponential backoff: five attempts in the first hour
 MIN_RETRY_DELAY, MAX_RETRY_DELAY = (
     timedelta(minutes=2),
@@ -36,32 +49,79 @@ MIN_RETRY_DELAY, MAX_RETRY_DELAY = (
 SHORT_LIFETIME = timedelta(days=10)  # up to this lifetime, renew at 1/2; above it, at 2/3
 
 
+class _Requester(NamedTuple):
+    """Identifies who needs a hostname: production, a preview group, or one of its previews."""
+
+    group: str = ""
+    preview: str = ""
+
+
+_PRODUCTION = _Requester()
+
+
 def reconcile_certificates(view: StoreView) -> Iterator[Change]:
-    """Yield the changes that add missing certificates, and delete those that are neither valid nor referenced."""
+    """Yield the changes that add missing certificates, and delete those that are no longer of use."""
+    required = _hostnames_by_requester(view)
+    production_names = {*required.get(_PRODUCTION, ())}
+    certificates = []
+    for certificate in view.all(WebCertificate):
+        if _retention_end(certificate) <= view.now and not is_certificate_referenced(view, certificate):
+            yield DeleteObject(certificate)
+        elif certificate.preview_group and production_names.intersection(certificate.spec.names):
+            adopted = replace(certificate, preview_group="", ordered_at=EPOCH)
+            certificates.append(adopted)
+            yield PutObject(adopted)
+        else:
+            certificates.append(certificate)
+
+    for requester in sorted(required):  # production and groups come before the previews that their wildcards cover
+        usable = [each for each in certificates if requester.group or not each.preview_group]
+        for names in _batch_hostnames(_find_missing_hostnames(view, required[requester], usable)):
+            new = replace(_new_certificate(names), preview_group=requester.group)
+            certificates.append(new)
+            yield PutObject(new)
+
+
+def _retention_end(certificate: WebCertificate) -> datetime:
+    """Return until when an unreferenced certificate is kept: while it is valid, or while it counts against a group's budget."""
+    return certificate.ordered_at + WEEK if certificate.preview_group else certificate.not_after
+
+
+def _hostnames_by_requester(view: StoreView) -> dict[_Requester, list[str]]:
+    hostnames = {_Requester(group.spec.name): [name] for name, group in preview_groups_by_wildcard(view).items()}
+    for name in hostnames_needing_certificates(view):
+        services = view.find(Service, "uses", resource_key("certificate", name))
+        requester = min(_find_requester(view, service) for service in services)
+        hostnames.setdefault(requester, []).append(name)
+    return hostnames
+
+
+def _find_requester(view: StoreView, service: Service) -> _Requester:
+    stack = stack_name_of(service)
+    group = find_group_of_stack(view, stack)
+    return _Requester(group.spec.name, stack) if group else _PRODUCTION
+
+
+def _find_missing_hostnames(view: StoreView, required: list[str], certificates: list[WebCertificate]) -> list[str]:
     provided: set[str] = set()
     failing: set[str] = set()  # a failing wildcard provides for no other name
-    for certificate in view.all(WebCertificate):
-        if certificate.not_after <= view.now and not is_certificate_referenced(view, certificate):
-            yield DeleteObject(certificate)
-        else:
-            (failing if is_overdue(view, certificate) else provided).update(certificate.spec.names)
-    required = hostnames_needing_certificates(view)
+    for certificate in certificates:
+        (failing if is_overdue(view, certificate) else provided).update(certificate.spec.names)
+
     missing = [name for name in required if name not in failing and not covers_hostname(provided, name)]
     wildcards = {name.removeprefix("*.") for name in missing if name.startswith("*.")}
-    missing = [name for name in missing if name.startswith("*.") or name.partition(".")[2] not in wildcards]
-    for domain in sorted({*map(registered_domain, missing)}):
-        names = [name for name in missing if registered_domain(name) == domain]
+    return [name for name in missing if name.startswith("*.") or name.partition(".")[2] not in wildcards]
+
+
+def _batch_hostnames(hostnames: list[str]) -> Iterator[list[str]]:
+    for domain in sorted({*map(registered_domain, hostnames)}):
+        names = [name for name in hostnames if registered_domain(name) == domain]
         for start in range(0, len(names), MAX_NAMES_PER_CERTIFICATE):
-            yield PutObject(_new_certificate(names[start : start + MAX_NAMES_PER_CERTIFICATE]))
+            yield names[start : start + MAX_NAMES_PER_CERTIFICATE]
 
 
 def _new_certificate(names: list[str]) -> WebCertificate:
     return WebCertificate(id=random_object_id(), spec=WebCertificateSpec(name=names[0], names=names))
-
-
-def registered_domain(name: str) -> str:
-    """Approximate the registered domain, the unit of CA rate limits. The result is too short under suffixes like co.uk."""
-    return ".".join(name.split(".")[-2:])
 
 
 def renewal_due_time(view: StoreView, certificate: WebCertificate) -> datetime:
@@ -71,18 +131,14 @@ def renewal_due_time(view: StoreView, certificate: WebCertificate) -> datetime:
 def next_acme_order_time(view: StoreView, certificate: WebCertificate) -> datetime:
     """Return when to order or renew the certificate, allowing for backoff and the weekly rate limit."""
     at = max(renewal_due_time(view, certificate), certificate.retry_at)
+    if at <= view.now and (wait := find_budget_wait(view, certificate)):
+        return wait.until
     if certificate.chain and not is_from_previous_ca(view, certificate):
         return at
-    domain = registered_domain(certificate.spec.name)
-    chains = {  # certificates that were split share a chain
-        (other.not_before, other.chain)
-        for other in view.all(WebCertificate)
-        if other.not_before > view.now - WEEK
-        and registered_domain(other.spec.name) == domain
-        and not is_from_previous_ca(view, other)
-    }
-    issued = sorted(not_before for not_before, _ in chains)
-    return max(at, issued[-MAX_CERTIFICATES_PER_WEEK] + WEEK) if len(issued) >= MAX_CERTIFICATES_PER_WEEK else at
+
+    others = list_domain_certificates(view, registered_domain(certificate.spec.name))
+    issued = list_issuance_times(other for other in others if not is_from_previous_ca(view, other))
+    return max(at, next_time_within_limit(issued, MAX_CERTIFICATES_PER_WEEK, view.now))
 
 
 def record_issuance(
@@ -141,7 +197,9 @@ def split_certificate(
     key = certificate.sealed_key and vault.seal(new.id, vault.unseal(certificate.id, certificate.sealed_key))
     return (
         replace(certificate, spec=WebCertificateSpec(name=kept[0], names=kept), order=b""),
-        replace(certificate, id=new.id, version=new.version, spec=new.spec, sealed_key=key, order=b""),
+        replace(
+            certificate, id=new.id, version=new.version, spec=new.spec, sealed_key=key, order=b"", ordered_at=EPOCH
+        ),
     )
 
 

@@ -5,12 +5,13 @@ An alert resolves only after it has been inactive for the receiver's `after` del
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
+from common.previews import parse_preview_name
 from common.protocol.checkup import ERROR, LEVELS
 from manager.findings.finding import LOSSES, SERVICES
 
@@ -52,6 +53,7 @@ def debounce_alerts(
     resolution: Callable[[Alert], str],
     at: datetime,
     now: float,
+    preview_groups: Container[str] = (),
 ) -> dict[str, Alert]:
     """Return the receiver's stored alerts, updated from the active `alerts`.
 
@@ -61,7 +63,8 @@ def debounce_alerts(
     active = {
         key: alert
         for key, alert in alerts.items()
-        if _is_subscribed(receiver.spec, alert) and not _outlasts_outage(receiver.alerts.get(key), alert)
+        if _is_subscribed(receiver.spec, alert, preview_groups)
+        and not _outlasts_outage(receiver.alerts.get(key), alert)
     }
     expired = debouncer.update_and_find_resolved(active, receiver.alerts, now, after)
     stored = dict(receiver.alerts)
@@ -79,8 +82,17 @@ def debounce_alerts(
     return stored
 
 
-def _is_subscribed(spec: ReceiverSpec, alert: Alert) -> bool:
-    return (not spec.topics or alert.topic in spec.topics) and (not spec.stacks or alert.stack in spec.stacks)
+def _is_subscribed(spec: ReceiverSpec, alert: Alert, preview_groups: Container[str]) -> bool:
+    """Return whether the receiver gets the alert. For that of a preview, it must name the preview or its group."""
+    if spec.topics and alert.topic not in spec.topics:
+        return False
+    if alert.stack in spec.stacks:
+        return True
+
+    preview = parse_preview_name(alert.stack)
+    if preview and preview.group in preview_groups:
+        return preview.group in spec.stacks
+    return not spec.stacks
 
 
 def _outlasts_outage(previous: Alert | None, alert: Alert) -> bool:

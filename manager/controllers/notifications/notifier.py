@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import SECOND, Alert, Cluster, Node, Receiver, Task
+from common.model import SECOND, Alert, Cluster, Node, PreviewGroup, Receiver, Task
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import alert_resolution_message
@@ -82,6 +82,7 @@ class AlertRecorder(Controller):
         """Debounce the active alerts for each receiver and commit the result."""
         alerts, reporting = tracker.current_alerts(), tracker.reporting_nodes()
         view, now = self._store.view(), asyncio.get_running_loop().time()
+        preview_groups = {group.spec.name for group in view.all(PreviewGroup)}
         for receiver in [*view.all(Receiver)]:
             debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
             stored = debounce_alerts(
@@ -91,6 +92,7 @@ class AlertRecorder(Controller):
                 lambda alert: alert_resolution_message(view, alert, reporting),
                 view.now,
                 now,
+                preview_groups,
             )
             if stored != receiver.alerts:
                 with suppress(ShoalError):  # retried on the next poll

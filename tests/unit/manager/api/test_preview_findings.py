@@ -1,0 +1,111 @@
+"""Injects each fault of an application into a preview, and checks that only those who ask for the preview learn of it."""
+
+from typing import Any
+
+import pytest
+
+from common.compose.names import STACK_LABEL
+from common.model import (
+    PreviewGroup,
+    PreviewGroupSpec,
+    Receiver,
+    ReceiverSpec,
+    RegistryBlob,
+    RegistryContent,
+    Service,
+    Stack,
+    VolumePlacement,
+)
+from common.protocol.checkup import STOP_IMPACT_PATH
+from manager.api.status import PATH
+from manager.controllers.notifications.alert_rules import alert_resolution_message, build_alerts
+from manager.controllers.notifications.notifier import AlertRecorder
+from manager.findings.finding import Category, Finding, Kind, SubjectType
+from manager.findings.previews import assign_to_preview
+from manager.store.base import PutObject
+from tests.harness.fault_injection import Shop, changed
+from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.test_findings_agreement import (  # noqa: F401
+    LISTED_KINDS,
+    healthy_shop,
+    injected,
+    read_alerts,
+    read_doctor,
+    read_status,
+)
+from tests.unit.metrics.test_monitoring import manager_metrics
+
+GROUP = PreviewGroup(id="group", spec=PreviewGroupSpec(name="pr", domain="preview.internal"))
+APPLICATION_KINDS = [
+    kind
+    for kind in LISTED_KINDS
+    if kind.value.subject_type not in (SubjectType.NODE, SubjectType.CLUSTER) and kind is not Kind.PROXY
+]
+
+
+async def put(manager: Api, *objects: Any) -> None:
+    await manager.store.commit([*map(PutObject, objects)])
+
+
+@pytest.fixture(autouse=True)
+async def rename_shop(manager: Api, healthy_shop: None) -> None:  # noqa: F811
+    """Rename the stack to pr-1, which is a preview once GROUP exists."""
+    shop = Shop(manager.store.view())
+    spec = shop.only(Service).spec
+    mounts = [changed(mount, source="pr-1_data") for mount in spec.task_template.container_spec.mounts]
+    labels = spec.labels | {STACK_LABEL: "pr-1"}
+    spec = changed(spec, name="pr-1_web", labels=labels, task_template__container_spec__mounts=mounts)
+    volume = shop.only(VolumePlacement, spec__name="pr-1_data")
+    await put(manager, shop.only(Service, spec=spec), shop.only(Stack, spec__name="pr-1"), volume)
+
+
+@pytest.mark.parametrize("kind", APPLICATION_KINDS, ids=lambda kind: kind.name.lower())
+async def test_fault_is_reported_only_for_the_preview(manager: Api, kind: Kind) -> None:
+    specs = (ReceiverSpec(name=name, stacks=[name], after=0) for name in ("pr", "pr-1", "pr-2"))
+    await put(manager, GROUP, *(Receiver(id=spec.name, spec=spec) for spec in specs))
+    recorder = AlertRecorder(manager.context)
+
+    async with injected(manager, kind, recorder):
+        status = await manager.get(PATH)
+        assert (status["Level"], status["Problems"], status["Services"]) == ("ok", [], [])
+        assert {problem["Stack"] for problem in status["Previews"]["Problems"]} == {"pr-1"}
+        assert await read_status(manager, stack="pr-1")
+        assert await read_doctor(manager) == set()
+        assert await read_alerts(manager, recorder) == set()
+        if kind.value.category is Category.FAULT:
+            assert {each.id for each in manager.store.view().all(Receiver) if each.alerts} == {"pr", "pr-1"}
+
+
+async def test_numbered_stack_without_a_group_is_production(manager: Api) -> None:
+    recorder = AlertRecorder(manager.context)
+    async with injected(manager, Kind.TASKS, recorder):
+        assert "Previews" not in await manager.get(PATH)
+        assert await read_status(manager)
+        assert await read_alerts(manager, recorder)
+
+
+async def test_certificate_alert_of_a_preview_does_not_hide_that_of_production(manager: Api) -> None:
+    finding = Finding(Kind.CERTIFICATE, "error", "web", "failed", stack="shop", alert_subject="")
+    alerts = {alert.stack: alert for alert in build_alerts([assign_to_preview(finding, "pr-1"), finding]).values()}
+    assert alerts.keys() == {"shop", "pr-1"}
+    assert alert_resolution_message(manager.store.view(), alerts["pr-1"], ()).startswith("preview pr-1: ")
+
+
+async def test_preview_does_not_block_stopping_its_node(manager: Api) -> None:
+    async def list_obstacles() -> set[str]:
+        impact = await manager.get(f"{STOP_IMPACT_PATH}/{NODE}")
+        return {finding["topic"] for finding in impact["findings"]} - {"quorum"}
+
+    blob = RegistryBlob(id="blob", repository="pr-1-web", digest="sha512:a", content="sha256:a", size=1)
+    await put(manager, blob, RegistryContent(id="sha256:a", size=1, holders=[NODE]))
+    assert await list_obstacles() == {"services", "registry"}
+    await put(manager, GROUP)
+    assert await list_obstacles() == set()
+    await put(manager, changed(blob, id="shared", repository="shop-web"))
+    assert await list_obstacles() == {"registry"}
+
+
+async def test_preview_has_no_series_that_could_fire_an_alert(manager: Api) -> None:
+    service = Service(id="web", spec=Shop(manager.store.view()).only(Service).spec)
+    assert "pr-1" in await manager_metrics(service)
+    assert "pr-1" not in await manager_metrics(service, GROUP)
