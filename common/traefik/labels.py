@@ -41,7 +41,7 @@ _IGNORED_LABELS = ("traefik.enable", "traefik.docker.", "traefik.swarm.", "traef
 # Names of public entry points. Users choose the names, so any other may be restricted to a private network.
 _PUBLIC_ENTRY_POINT = re.compile(r"((web|https?|secure|insecure|tls|ssl|public|external|80|443)[-_]?)+")
 # Names of a harmless middleware that is often defined in Traefik's own files.
-_HTTPS_REDIRECT_NAME = re.compile(r"(redirect[-_]?(http[-_]?)?(to[-_]?)?https|https[-_]?redirect(scheme)?)$")
+HTTPS_REDIRECT_NAME = re.compile(r"(redirect[-_]?(http[-_]?)?(to[-_]?)?https|https[-_]?redirect(scheme)?)$")
 _LABEL_ADVICE = {
     ("traefik.tcp.", "traefik.udp."): ": publish the port, or use `tls: passthrough` in x-shoal.web",
     ("traefik.frontend.", "traefik.backend", "traefik.port"): ": replace the labels of Traefik 1 with x-shoal.web",
@@ -209,7 +209,7 @@ class _Translator:
             if next(visits) > _MAX_MIDDLEWARES:
                 raise ValueError(f"it has more than {_MAX_MIDDLEWARES} middlewares, including those in chains")
             name, _, provider = reference.lower().partition("@")
-            if name not in self._sections[_MIDDLEWARES] and _HTTPS_REDIRECT_NAME.search(name):
+            if name not in self._sections[_MIDDLEWARES] and HTTPS_REDIRECT_NAME.search(name):
                 yield TraefikMiddleware(REDIRECT, name, TraefikLabelFields({"scheme": "https"}))
                 continue
             if provider and provider not in LABEL_PROVIDERS:

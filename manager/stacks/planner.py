@@ -63,6 +63,7 @@ from manager.stacks.volumes_from import order_owners_first, with_owner_versions
 from manager.state.dependencies import is_awaited_to_complete
 from manager.state.legacy_progress import convert_legacy_stack
 from manager.state.path_files import with_deployed_files
+from manager.state.previews import find_group_of_stack
 from manager.state.progress import advance_stack
 from manager.state.stable_version import without_fallback
 from manager.state.vault import Vault
@@ -103,6 +104,10 @@ def plan_deploy(
     prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
+    if find_group_of_stack(view, prepared.name) and not (restored or live_specs):
+        from manager.stacks.preview_conflicts.report import check_preview_conflicts  # it loads a YAML library
+
+        check_preview_conflicts(view, prepared)
     prepared = keep_inactive_services(view, prepared)
     prepared = apply_moved_tag_policy(view, prepared)
     prepared = prepared._replace(services={**prepared.services, **live_specs})

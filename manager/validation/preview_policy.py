@@ -1,7 +1,7 @@
 """Confines a preview, whoever deploys it, as a deploy user who has only that stack.
 
 `PreviewPolicy` tightens the deploy role's rules. It accepts references by name as well as by ID, so the same rules reject a spec in
-admission and list the conflicts of a whole project (manager/stacks/preview_conflicts.py).
+admission and list the conflicts of a whole project (manager/stacks/preview_conflicts).
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from common.model.policy import DeclaredField
 from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Mount
 from common.previews import is_preview_hostname, preview_hostname
+from common.traefik.shared_middlewares import defined_middlewares, is_traefik_enabled
+from common.web.service_routes import own_traefik_labels, referenced_traefik_middlewares
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.lookup import find_object
 from manager.state.previews import find_group_of_stack
@@ -75,6 +77,23 @@ def check_stays_in_stack(view: StoreView, subject: str, old_labels: dict[str, st
     for stack in stacks:
         if find_group_of_stack(view, stack):
             raise PolicyViolation(f"{subject} cannot move into or out of preview {stack}: keep its label {STACK_LABEL}")
+
+
+def middleware_violations(spec: ServiceSpec) -> Iterator[Violation]:
+    """Yield the Traefik middlewares that the preview does not define.
+
+    Only a whole project is rejected for them, because Docker's client creates services in any order. Until the preview defines
+    a middleware, the routers that use it stay closed.
+    """
+    if not spec.traefik or not is_traefik_enabled(own_traefik_labels(spec)):
+        return
+    from common.traefik.labels import HTTPS_REDIRECT_NAME  # most clusters never need it
+
+    defined = defined_middlewares(spec.traefik_middlewares | own_traefik_labels(spec))
+    for name in sorted(referenced_traefik_middlewares(spec) - defined.keys()):
+        if not HTTPS_REDIRECT_NAME.search(name):
+            reason = f"is not allowed to use the Traefik middleware {name}, which the preview does not define"
+            yield Violation("traefik_middlewares", name, reason)
 
 
 class PreviewPolicy(ConfinementPolicy):
