@@ -8,7 +8,7 @@ import time
 
 import structlog
 
-from tests.simulation.sequences.generate import count_steps, generate_steps
+from tests.simulation.sequences.generate import count_steps, generate_steps, has_previews
 from tests.simulation.sequences.invariants import APPLIED, list_invariants
 from tests.simulation.sequences.real import lab_cluster
 from tests.simulation.sequences.runner import run_steps, shrink_steps
@@ -26,6 +26,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--steps", type=int, default=1000, help="in total, not counting file edits")
     parser.add_argument("--length", type=int, default=25, help="steps per sequence")
     parser.add_argument("--lab", action="store_true", help="use three real nodes instead of virtual time")
+    parser.add_argument("--previews", action="store_true", help="skip the seeds that have no preview environments")
     parser.add_argument("--replay", metavar="STEPS", help="run these steps, separated by semicolons")
     parser.add_argument("--shrink", action="store_true", help="shorten the sequences that fail in virtual time")
     parser.add_argument("--verbose", action="store_true", help="print each step and command")
@@ -70,13 +71,15 @@ def main() -> int:
     failures = 0
     seed = options.seed
     while total < options.steps:
+        while options.previews and not has_previews(seed):
+            seed += 1
         steps = generate_steps(seed, options.length, is_virtual=not options.lab)
         failures += not check_sequence(f"seed {seed}", steps, options)
         total += count_steps(steps)
         seed += 1
     unused = report_invariants()
     print(f"{total} steps from seeds {options.seed} to {seed - 1}: {failures} sequences with a violation")
-    if unused and total >= LONG_RUN and not options.lab:
+    if unused and total >= LONG_RUN and not (options.lab or options.previews):
         print(f"these invariants never applied: {', '.join(unused)}")
         return 1
     return int(failures > 0)

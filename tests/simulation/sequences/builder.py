@@ -1,6 +1,7 @@
 """Stands in for the daemon's builder and registry. The client decides for itself what to build, push and pin."""
 
 import io
+import re
 import tarfile
 
 from aiohttp import web
@@ -11,17 +12,18 @@ from common.errors import NotFound
 from common.model import RegistryManifest, RegistryTag
 from common.model.image_collection import ImageCollectionState
 from common.model.registry import repository_object_id, tag_id
+from manager.context import Context
 from manager.store.base import PutObject
-from tests.simulation.sequences.world import World
 
 OUTSIDE_REGISTRY = "registry.test"
+BROKEN_DOCKERFILE = "FROM scratch\nRUN false\n"
 
 
 class SimulatedBuilder:
     """An image's ID and digest are the number that ends its Dockerfile."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
+    def __init__(self, context: Context) -> None:
+        self._context = context
         self._local: dict[str, str] = {}  # digests by reference
         self._pushed: dict[str, str] = {}
 
@@ -37,7 +39,11 @@ class SimulatedBuilder:
 
     async def _build(self, request: web.Request) -> web.Response:
         with tarfile.open(fileobj=io.BytesIO(await request.read())) as archive:
-            number = int(archive.extractfile("Dockerfile").read().rpartition(b"=")[2])
+            dockerfile = archive.extractfile("Dockerfile").read().decode()
+        if dockerfile == BROKEN_DOCKERFILE:
+            return http.json_response({"error": "exit code 1", "errorDetail": {"message": "exit code 1"}})
+
+        number = int(dockerfile.rpartition("=")[2])
         digest = f"sha256:{number:f>64}"  # all zeros would be a plan's placeholder
         self._local[digest] = digest
         self._local[request.query["t"]] = digest
@@ -64,14 +70,14 @@ class SimulatedBuilder:
         if repository.startswith(OUTSIDE_REGISTRY):
             return http.json_response({"status": f"published {digest}"})
 
+        await self._store_manifest(repository.partition("/")[2], request.query["tag"], digest)
         for reference in (tagged, f"{tagged}@{digest}", f"{repository}@{digest}"):
             self._pushed[reference] = digest
         self._local[f"{repository}@{digest}"] = digest
-        self._store_manifest(repository.partition("/")[2], request.query["tag"], digest)
         return http.json_response({"aux": {"Digest": digest}})
 
-    def _store_manifest(self, repository: str, name: str, digest: str) -> None:
-        view = self._world.view
+    async def _store_manifest(self, repository: str, name: str, digest: str) -> None:
+        view = self._context.store.view()
         manifest = RegistryManifest(
             id=repository_object_id(repository, digest),
             repository=repository,
@@ -84,10 +90,12 @@ class SimulatedBuilder:
         tag = RegistryTag(id=tag_id(repository, name), repository=repository, tag=name, digest=digest)
         manifest = view.get(RegistryManifest, manifest.id) or manifest
         tag = view.get(RegistryTag, tag.id) or tag
-        self._world.commit(PutObject(manifest), PutObject(replace(tag, digest=digest)))
+        changes = [PutObject(manifest), PutObject(replace(tag, digest=digest))]
+        await self._context.transact(lambda _: (changes, None))
 
     async def _describe(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        if name not in self._pushed:
+        repository = re.split("[:@]", name.partition("/")[2])[0]
+        if name not in self._pushed or not self._context.view.find(RegistryManifest, "repository", repository):
             raise NotFound(f"no such image: {name}")
         return http.json_response({"Descriptor": {"digest": self._pushed[name]}, "Platforms": []})

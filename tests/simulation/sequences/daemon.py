@@ -8,6 +8,7 @@ import tarfile
 from aiohttp import web
 
 from common.api import http
+from common.auth.caller import DEPLOY, current_caller
 from common.model.volume_restore import STOPPING, VolumeRestore
 from common.project_paths import CONTENT_NAME
 from common.projectfiles.usage import TRACKED, USAGE_FIELD, WRITTEN
@@ -94,6 +95,7 @@ class SimulatedDaemon:
     def __init__(self, world: World) -> None:
         self._world = world
         self.docker = SimulatedDocker(world)
+        self.is_responding = False
         self._responses: dict[bytes, bytes] = {}
         self._responses_at = world.now
         self._loop = _SingleThreadLoop()
@@ -104,7 +106,7 @@ class SimulatedDaemon:
         group = StandaloneConsensusGroup(NODES[0])
         context = Context(store, Dispatcher(store), VAULT, group, NODES[0], ["10.0.0.0/8"])
         own = [
-            web.get("/info", _respond_with(INFO)),
+            web.get("/info", self._describe_node),
             web.get("/shoal/v1/cluster/web/ready", _respond_with({})),
             web.get("/tasks/{id}/logs", self._return_no_logs),
             web.post("/containers/{id}/restart", _respond_with({})),
@@ -115,11 +117,15 @@ class SimulatedDaemon:
             web.get(FIND_DIRECTORIES_PATH, self._find_directories),
             web.post("/shoal/v1/volumes/backup", self._back_up),
             web.post("/shoal/v1/volumes/restore/in-place", self._restore),
-            *SimulatedBuilder(self._world).routes(),
+            *SimulatedBuilder(context).routes(),
             *self.docker.routes(),
         ]
         self._runner = web.AppRunner(create_local_app([*own, *routes(context)], store), access_log=None)
         await self._runner.setup()
+
+    async def _describe_node(self, request: web.Request) -> web.Response:
+        registry = INFO["RegistryConfig"] | {"Confined": current_caller().role == DEPLOY}
+        return http.json_response(INFO | {"RegistryConfig": registry})
 
     async def _return_no_logs(self, request: web.Request) -> web.Response:
         return web.Response()
@@ -161,7 +167,9 @@ class SimulatedDaemon:
             self._responses_at = self._world.now
             self._responses.clear()
         if request not in self._responses:
+            self.is_responding = True
             self._responses[request] = self._loop.run_until_complete(self._exchange(self.docker.add_survey(request)))
+            self.is_responding = False
         return self._responses[request]
 
     async def _exchange(self, request: bytes) -> bytes:

@@ -2,6 +2,8 @@
 
 from random import Random
 
+from tests.simulation.sequences.generate_previews import PreviewGenerator
+
 EDITS = {  # each field's weight and values
     "release": (8, "next"),
     "env": (3, "next"),
@@ -107,6 +109,10 @@ def count_steps(steps: list[str]) -> int:
     return sum(not step.startswith(("edit", "switch")) for step in steps)
 
 
+def has_previews(seed: int) -> bool:
+    return 7 <= seed % 29 < 17
+
+
 def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[str]:
     if is_virtual and seed % 19 in (13, 16):
         return generate_data_steps(seed, length)
@@ -149,6 +155,7 @@ class _Generator:
         self._uses_editor = is_virtual and seed % 13 in (8, 11)
         self._watches = is_virtual and seed % 13 in (4, 9)
         self._overlaps = is_virtual and (self._builds or seed % 23 < 6)
+        self._previews = PreviewGenerator(seed) if is_virtual and has_previews(seed) else None
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
@@ -177,7 +184,7 @@ class _Generator:
             steps.append("upgrade")
         else:
             steps.append("up")
-        self._extend(steps, weights, length - 2)
+        self._extend(steps, weights, length - 2, self._previews)
         if self._builds:
             command = self._choose("run", "publish", "create", "no-build", "up")
             steps.append(self._choose(f"foreign-build {command}", f"staging-build {command}", "abandoned-build"))
@@ -187,6 +194,8 @@ class _Generator:
             steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
         if self._overlaps:
             steps.append(f"overlap {self._choose('commit', 'edit')}")
+        if self._previews:
+            steps.append("preview-expire")
         return [*steps, "heal", "down"]
 
     def _list_omitted_actions(self) -> list[str]:
@@ -196,10 +205,16 @@ class _Generator:
             omitted += MOVING_ACTIONS
         elif self._reads_host_path:
             omitted.append("import")
+        if self._previews:
+            omitted.append("change-release")  # a group needs all nodes upgraded
         return omitted
 
-    def _extend(self, steps: list[str], weights: dict[str, float], length: int) -> None:
+    def _extend(
+        self, steps: list[str], weights: dict[str, float], length: int, previews: PreviewGenerator | None = None
+    ) -> None:
         while count_steps(steps) < length:
+            if previews:
+                steps += previews.generate()
             steps += self._action(self._choose_weighted(weights))
             if self._stores_variables and self._choose(True, False):
                 steps.append(f"variable {self._choose('set', 'apply', 'apply')} {len(steps)}")
@@ -220,7 +235,7 @@ class _Generator:
             "restart": [f"restart {scope}"],
             "down": [self._maybe_interrupt("down"), self._up()],
             "scale": [f"scale {self._choose(1, 2, 3)}"],
-            "crash": [f"crash {self._role()}"],
+            "crash": [self._crash_step(self._role(), is_clean=node == 2)],
             "reboot": [f"reboot {node} {self._choose(1, 1, 25, 80)}"],
             "shutdown": [f"{self._shutdown_step(node)} {node} {self._choose(1, 25, 80)}"],
             "partition": [f"partition {node} {self._choose(5, 25, 80)}"],
@@ -292,6 +307,11 @@ class _Generator:
 
     def _maybe_interrupt(self, step: str) -> str:
         return self._choose(step, step, self._interrupt(step))
+
+    def _crash_step(self, role: str, *, is_clean: bool) -> str:
+        if is_clean and self._is_virtual and role != "migrate":
+            return f"docker-stop {role}"
+        return f"crash {role}"
 
     def _shutdown_step(self, node: object) -> str:
         return "shutdown-manager" if self._is_virtual and node == 0 else "shutdown"

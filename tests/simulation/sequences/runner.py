@@ -1,5 +1,6 @@
 """Runs a sequence of steps, and shrinks one that fails."""
 
+import math
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -16,6 +17,7 @@ from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
+from tests.simulation.sequences.preview_steps import PreviewSteps
 from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
@@ -49,9 +51,11 @@ class SequenceRunner:
         self._log = log
         self._users = [StackUser(target, stack, directory / stack, log) for stack in STACKS]  # the first is selected
         self._drained = ""
-        self._data_steps = (
-            DataSteps(target, directory / DATA_STACK, log) if isinstance(target, VirtualCluster) else None
-        )
+        self._data_steps = None
+        self._previews = None
+        if isinstance(target, VirtualCluster):
+            self._data_steps = DataSteps(target, directory / DATA_STACK, log)
+            self._previews = PreviewSteps(target, self._users[0], log)
 
     def run_step(self, step: str) -> None:
         self._log(step)
@@ -60,7 +64,7 @@ class SequenceRunner:
         groups = [group(self._target, self._users[0]) for group in STEP_GROUPS]
         [action] = [
             getattr(owner, method)
-            for owner in (self, self._users[0], self._data_steps, *groups)
+            for owner in (self, self._users[0], self._data_steps, self._previews, *groups)
             if hasattr(owner, method)
         ]
         if name in ("edit", "switch"):
@@ -72,8 +76,10 @@ class SequenceRunner:
         action(*arguments)
         for user in self._users:
             user.checks.check_after_any_step()
+        if self._previews:
+            self._previews.check_after_any_step()
         outages = self._target.take_outages()
-        if outages and name not in ("crash", "reboot", "partition"):
+        if outages and name not in ("crash", "docker-stop", "reboot", "partition"):
             for user in serving:
                 if user.checks.must_serve:
                     _check_outage(outages[user.file.stack], is_shutdown=name.startswith("shutdown"))
@@ -116,13 +122,28 @@ class SequenceRunner:
 
     # The remaining steps exist only in virtual time.
 
+    def do_docker_stop(self, role: str) -> None:
+        """Stop a task's container, which exits with 0. Outside a development node, the restart policy must bring it back."""
+        user = self._users[0]
+        if role == "web":
+            user.checks.record_web_kill()
+        for task in self._target.world.find_running(user.file.stack, role)[:1]:
+            self._target.world.stop_container(task)
+        self._target.wait(2)
+
     def do_shutdown_manager(self, number: str, seconds: str) -> None:
         """Reboot a node cleanly, as if it were the only manager."""
         self._target.world.shut_down_only_manager(self._record_kills(number), float(seconds))
 
-    def do_partition(self, number: str, seconds: str) -> None:
-        self._allow_failover(float(seconds))
-        self._target.world.partition(self._target.nodes[int(number)], float(seconds))
+    def do_partition(self, number: str, seconds: str, *preview_step: str) -> None:
+        """Isolate a node. A step of preview_steps.py can follow before the node returns."""
+
+        def meanwhile() -> None:
+            if preview_step:
+                self._previews.perform(*preview_step)
+
+        self._allow_failover(math.inf if preview_step else float(seconds))
+        self._target.world.partition(self._target.nodes[int(number)], float(seconds), meanwhile)
 
     def do_change_release(self, number: str) -> None:
         """Switch a worker between this release and 0.3.0."""

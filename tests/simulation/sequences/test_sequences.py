@@ -194,6 +194,7 @@ SEQUENCES = {
         "service-rollback web; emergency update run; variable apply 36; emergency update apply; variable apply 38; "
         "shutdown 1 80"
     ),
+    "stopped containers": "up; docker-stop web; docker-stop db",
     "repeated drain": "up; drain 2; drain 0; drain 2; drain 1; drain 2",
     "rollback to an unmigrated revision": f"edit fault migrate-crash; interrupt KILL 1 up; {NEXT}; up; rollback",
     "no dependencies after a failed migration": f"up; {FAILED_MIGRATION}; edit fault none; partial web no-deps",

@@ -10,6 +10,7 @@ from common.one_off import ONE_OFF_LABEL
 from tests.simulation.sequences.checks import CLUSTER, RECOVERY_TIME, StackChecks, container_of, role_of
 from tests.simulation.sequences.history import check_pushed_commit
 from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.preview_project import preview_in
 from tests.simulation.sequences.project import DIRECT_UPDATE, PATH_VOLUME, ROLES, Project
 from tests.simulation.sequences.scopes import CommandScope
 from tests.simulation.sequences.target import BACKUP_TARGET, Disturbance, Result, Target
@@ -185,7 +186,8 @@ class StackUser:
             return  # as in Compose, the service would run under both names
         flags = ["--no-deps"] if dependencies == "no-deps" else []
         self.checks.migrates_separately |= role != "db"
-        states = {service["Health"]["State"] for service in self._target.get("/services?status=true")}
+        services = self._target.get("/services?status=true")
+        states = {each["Health"]["State"] for each in services if not preview_in(each["Spec"]["Name"])}
         result = self.shoal("up", "--wait", *flags, names[role])
         if self.file.container(role).is_broken:
             require(result.code, "bad-partial-up-fails", result.output)

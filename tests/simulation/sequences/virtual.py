@@ -3,6 +3,7 @@
 import io
 import os
 import re
+from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, closing, contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -17,6 +18,7 @@ from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.connection import DaemonConnection
 from cli.main import run_command_line
+from common.auth.caller import CALLER_HEADER, DAEMON, FORWARDED_HEADER, Caller
 from common.model import Service
 from common.protocol import references
 from tests.harness.store_invariants import find_invariant_violations
@@ -102,10 +104,18 @@ class _Socket:
         pass
 
 
+def _forward_as(caller: Caller, request: bytes) -> bytes:
+    """Add the headers with which the daemon forwards an authenticated user's request."""
+    identity = urlsafe_b64encode(msgspec.json.encode(caller)).decode()
+    headers = f"\r\n{CALLER_HEADER}: {identity}\r\n{FORWARDED_HEADER}: 1.47\r\n"
+    return request.replace(b"\r\n", headers.encode(), 1)
+
+
 class _RequestRecorder:
     """Records the state around one command's requests. No control loop runs during a request, so each difference is its own."""
 
-    def __init__(self, world: World, daemon: SimulatedDaemon, clock: _CommandClock) -> None:
+    def __init__(self, world: World, daemon: SimulatedDaemon, clock: _CommandClock, caller: Caller) -> None:
+        self._caller = caller
         self._world = world
         self._daemon = daemon
         self._clock = clock
@@ -115,6 +125,8 @@ class _RequestRecorder:
         return DaemonConnection(_Socket(self._respond), endpoint)
 
     def _respond(self, request: bytes) -> bytes:
+        if self._caller != DAEMON:
+            request = _forward_as(self._caller, request)
         if request.startswith(b"GET"):
             return self._daemon.respond(request)
         self._clock.observe(request)
@@ -156,9 +168,11 @@ class VirtualCluster:
             seconds -= 1
         self._world.run(seconds)
 
-    def run_command(self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None) -> Result:
+    def run_command(
+        self, directory: Path, arguments: Sequence[str], disturbance: Disturbance | None, caller: Caller = DAEMON
+    ) -> Result:
         clock = _CommandClock(self._world, self.wait, disturbance)
-        recorder = _RequestRecorder(self._world, self._daemon, clock)
+        recorder = _RequestRecorder(self._world, self._daemon, clock, caller)
         client = DaemonClient(ENDPOINT, connect=recorder.connect, clock=clock)
         before = DesiredState(self._world.view)
         output = io.StringIO()

@@ -112,6 +112,11 @@ class RowVolume(SimulatedVolume):
         self.data.clear()
         self._handoff_count = 0  # a real node forgets its handover too
 
+    def remove_from(self, node: str) -> None:
+        self.data.pop(node, None)
+        if not self.data:
+            self.remove()
+
     def copy_rows(self, node: str, rows: frozenset[str]) -> None:
         """Fill the volume before it has a placement."""
         self._rows.append(rows)
@@ -129,6 +134,8 @@ class World(Simulation):
         self.volumes: dict[str, RowVolume] = {}
         self.uploaded_files: dict[str, str] = {}  # the text of ./site/release, by tag
         self.project_files: dict[str, str] = {}  # the same in the volume, by stack
+        self.observers: list[Callable[[CommitEvent], None]] = []
+        self.node_agents: list[Callable[[], None]] = []  # which run before the events of each moment
         self._containers: dict[str, Container] = {}
         self._transitions: dict[str, tuple[Task, Transition]] = {}
         self._sync_at: datetime | None = None
@@ -187,6 +194,8 @@ class World(Simulation):
 
     def check_commit(self, event: CommitEvent) -> None:
         """Follow the commit. The store's invariants are checked after each command instead, because that reads all objects."""
+        for observe in self.observers:
+            observe(event)
         for change in event.changes:
             violations = [*find_transition_violations(change)]
             require(not violations, "store-is-consistent", violations)
@@ -321,6 +330,8 @@ class World(Simulation):
             self._run_due_events()
 
     def _run_due_events(self) -> None:
+        for reconcile in self.node_agents:
+            reconcile()
         self.settle()
         if self._sync_at and self._sync_at <= self.now:
             self._sync_volumes()
@@ -381,6 +392,10 @@ class World(Simulation):
         if changes:
             self.commit(*changes)
 
+    def stop_container(self, task: Task) -> None:
+        state = TaskState.COMPLETE if should_task_run(task) else TaskState.SHUTDOWN
+        self.commit(PutObject(Transition(TaskStatus(state=state)).apply(task, self.now)))
+
     def set_release(self, id: str, *, is_older: bool, is_manager: bool = False) -> None:
         """Change the node's feature gates and task statuses. The control loops are always those of this release."""
         self.older_nodes = self.older_nodes | {id} if is_older else self.older_nodes - {id}
@@ -409,9 +424,10 @@ class World(Simulation):
         self.kill(*self._started_tasks(node), reason=Reason.NODE_FAILED)
         self._reconnect(node)
 
-    def partition(self, node: str, seconds: float) -> None:
+    def partition(self, node: str, seconds: float, meanwhile: Callable[[], None] = lambda: None) -> None:
         """Isolate the node. Its containers survive, unless they were replaced or their volume has failed over."""
         self.disconnect(node, seconds)
+        meanwhile()
         self.kill(*(task for task in self._started_tasks(node) if not should_task_run(task)))
         self._reconnect(node)
 

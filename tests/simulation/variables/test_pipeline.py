@@ -44,9 +44,9 @@ class Terminal:
             self.questions.append(question)
             return answer
 
-        def push(*arguments: object) -> None:
+        async def push(*arguments: object) -> None:
             self.events.append("build")
-            store_manifest(*arguments)
+            await store_manifest(*arguments)
 
         monkeypatch.setattr("cli.stack.confirm.confirmation.is_interactive", lambda: True)
         monkeypatch.setattr("builtins.input", ask)
