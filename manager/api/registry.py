@@ -17,14 +17,15 @@ from msgspec.structs import replace
 
 from common.api import http
 from common.auth import caller
-from common.errors import InvalidArgument, Unavailable
+from common.errors import Forbidden, InvalidArgument, Unavailable
 from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest, RegistryTag
 from common.protocol import registry_api
 from manager.api import accepted_images
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity, is_manager_request
 from manager.registry import garbage_collection, mutations, queries, replication
-from manager.state.scoped_view import view_for_caller
+from manager.state.previews import find_reserving_preview
+from manager.state.scoped_view import StackScopedView, view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 
 Q = TypeVar("Q", bound=registry_api.RegistryMessage)
@@ -88,6 +89,8 @@ class RegistryApi(Endpoints):
             def authorize_and_build(view: StoreView) -> tuple[Sequence[Change], Any]:
                 if isinstance(body, registry_api.PutManifest) and not from_manager:
                     mutations.check_tag_ownership(view, body)
+                if isinstance(body, registry_api.PutBlob | registry_api.MountBlob | registry_api.PutManifest):
+                    view = _view_for_push(view, body.repository, from_manager=from_manager)
                 return build(view_for_caller(view, caller.current_caller()), body)
 
             return http.json_response(await self._context.transact(authorize_and_build))
@@ -100,6 +103,17 @@ class RegistryApi(Endpoints):
         holders = [id for id in content.holders if id != body.node_id] if content is not None else []
         sources = [sharing.grant_source(id, body.node_id, body.digest) for id in holders]
         return registry_api.BlobSources(sources=[source for source in sources if source.address])
+
+
+def _view_for_push(view: StoreView, repository: str, *, from_manager: bool) -> StoreView:
+    """Limit a push into one of the caller's previews to what that preview can read. Raises Forbidden on a worker."""
+    user = caller.current_caller()
+    preview = find_reserving_preview(view, repository)
+    if not preview or (user.role == caller.DEPLOY and not user.has_stack(preview)):
+        return view
+    if not from_manager:  # workers do not know the groups, so they cannot confine a build
+        raise Forbidden(f"repository {repository} belongs to preview {preview}: build and push its images on a manager")
+    return StackScopedView(view, (preview,))
 
 
 def _check_sender_node(request: web.Request, body: registry_api.RegistryMessage) -> None:

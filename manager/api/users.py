@@ -283,8 +283,8 @@ def _all_users(view: StoreView) -> users_api.UsersUpdate:
 
 
 def _user_updates(view: StoreView, changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
-    if any(isinstance(change.object, PreviewGroup) for change in changes):
-        return _all_users(view)  # a group changes what the grants of its name mean
+    if any(isinstance(change.object, PreviewGroup) and not (change.before and change.after) for change in changes):
+        return _all_users(view)  # creating or removing a group changes what the grants of its name mean
 
     relevant = [change for change in changes if isinstance(change.object, User)]
     records = [_auth_record(view, change.after) for change in relevant if isinstance(change.after, User)]

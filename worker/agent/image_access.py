@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from common.compose.names import STACK_LABEL
+from common.compose.names import STACK_LABEL, is_stack_repository
 from common.errors import Forbidden, ShoalError
 from common.model import Task
 from common.protocol.wire import Assignments
@@ -44,6 +44,8 @@ async def authorize_task_images(
             continue
         origin = find_image_origin(images, distribution, image, reference)
         is_foreign = origin is ImageOrigin.LOCAL and name in task.foreign_images
+        if task.preview_id and images.components.catalog.is_unpublished_build(reference):
+            is_foreign = not is_stack_repository(reference.familiar_name, stack)
         if origin is not ImageOrigin.PRIVATE and not is_foreign:
             continue
 

@@ -98,6 +98,7 @@ class _LoadResources(NamedTuple):
     trace: BuildStatusBuffer | None
     helpers: HelperProcessPool
     stack: AsyncExitStack
+    confinement: BuildConfinement | None
 
 
 LoadedBuild = tuple[BuildRequest, BuildContext]  # the request includes the Dockerfile text
@@ -111,7 +112,7 @@ def routes(
     builder: LocalImageBuilder,
     access: DeployRoleImageAccess,
 ) -> list[web.RouteDef]:
-    buildkit = BuildKitEndpoints(builder)
+    buildkit = BuildKitEndpoints(builder, access.confine_buildkit_build)
     handlers = _BuildEndpoints(events, images, containers, builder, buildkit, access)
     return [
         web.post("/build", handlers.build),
@@ -159,15 +160,15 @@ class _BuildEndpoints:
 
     async def _stream_build(self, request: web.Request, load: ContextLoader) -> web.StreamResponse:
         spec = _parse_build_request(request)
-        confinement = await self.access.confine_build(spec, request.query, _parse_named_contexts(request))
-        client = await self._build_client(request)
-        lines = self._run_build(request, spec, client, load, confinement)
-        async with aclosing(lines):
-            async with http.interrupt_on_disconnect(request):
-                first = await anext(lines, b"")
-            return await http.stream_response(
-                request, stream_with_json_error(first, lines, _error_detail), must_complete=True
-            )
+        async with self.access.confine_build(spec, request.query, _parse_named_contexts(request)) as confinement:
+            client = await self._build_client(request)
+            lines = self._run_build(request, spec, client, load, confinement)
+            async with aclosing(lines):
+                async with http.interrupt_on_disconnect(request):
+                    first = await anext(lines, b"")
+                return await http.stream_response(
+                    request, stream_with_json_error(first, lines, _error_detail), must_complete=True
+                )
 
     async def cancel(self, request: web.Request) -> web.Response:
         if not (id := request.query.get("id")):
@@ -198,7 +199,8 @@ class _BuildEndpoints:
             workspace = await stack.enter_async_context(self.builder.workspace())
             trace = _create_trace_state(request)
             async with self.builder.guard_resources():
-                spec, context = await load(request, spec, _LoadResources(client, workspace, trace, helpers, stack))
+                resources = _LoadResources(client, workspace, trace, helpers, stack, confinement)
+                spec, context = await load(request, spec, resources)
                 if named := _parse_named_contexts(request):
                     # never move files out of a cached directory
                     source_dir = workspace if context.identity else context.directory
@@ -253,7 +255,11 @@ class _BuildEndpoints:
     ) -> LoadedBuild:
         from worker.builder.contexts import split_leading_dockerfile
 
-        receiver = create_tree_receiver(request, self.builder)
+        confinement = resources.confinement
+        if confinement and confinement.preview_id:
+            receiver = create_tree_receiver(request, self.builder, confinement.stack, confinement.preview_id)
+        else:
+            receiver = create_tree_receiver(request, self.builder, request.query.get("stack", ""))
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
         tree = await resources.stack.enter_async_context(receiver.receive_as_directory(transfer, resources.helpers))
 
@@ -278,6 +284,8 @@ class _BuildEndpoints:
 
         if not (name := request.query.get("folder")):
             raise InvalidArgument("missing required parameter 'folder'")
+        if resources.confinement:
+            name = resources.confinement.scope_cache_name(name)
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
         mirror = await resources.stack.enter_async_context(self.builder.persistent_workspace(name))
         return msgspec.structs.replace(spec, dockerfile=text), await update_context_mirror(
@@ -333,7 +341,7 @@ class _BuildEndpoints:
         from worker.builder.buildkit.session import BuildSession
         from worker.builder.buildkit.sources import BuildSourceFetcher
 
-        client, workspace, trace, helpers, stack = resources
+        client, workspace, trace, helpers, stack, _ = resources
         if trace is None or not isinstance(client, BuildSession):
             raise InvalidArgument(f"remote={REMOTE_SESSION} requires version=2 and session=ID of an open session")
 

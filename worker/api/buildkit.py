@@ -14,7 +14,7 @@ from worker.builder.builder import LocalImageBuilder
 from worker.builder.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
 
 if TYPE_CHECKING:
-    from worker.builder.base import BuildClient
+    from worker.builder.base import BuildClient, ConfineBuild
     from worker.builder.buildkit.exports import BuildExport
     from worker.builder.buildkit.frontend import BuildKitFrontend
     from worker.builder.buildkit.progress import BuildStatusBuffer
@@ -23,8 +23,9 @@ _GRPC_CONTENT_TYPE = "application/grpc"
 
 
 class BuildKitEndpoints:
-    def __init__(self, builder: LocalImageBuilder) -> None:
+    def __init__(self, builder: LocalImageBuilder, confine: ConfineBuild) -> None:
         self._builder = builder
+        self._confine = confine
 
     def routes(self) -> list[web.RouteDef]:
         return [web.post("/grpc", self.control), web.post("/session", self.session)]
@@ -33,7 +34,7 @@ class BuildKitEndpoints:
     def frontend(self) -> BuildKitFrontend:
         from worker.builder.buildkit.frontend import BuildKitFrontend
 
-        return BuildKitFrontend(self._builder, self._builder.cache, platform.node())
+        return BuildKitFrontend(self._builder, self._builder.cache, platform.node(), self._confine)
 
     async def send_files(
         self, client: BuildClient, trace: BuildStatusBuffer | None, export: BuildExport, image: str

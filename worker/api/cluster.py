@@ -20,6 +20,7 @@ from common.model import Deployment
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
 from worker.api.compose_import import with_compose_projects
+from worker.api.preview_access import PreviewAccess
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.used_ports import used_ports_headers
 from worker.api.versions.negotiation import api_version_of_request
@@ -86,6 +87,7 @@ def deploy_routes(
     containers: ContainerManager,
     manager: LocalManagerClient,
     pool: NodeTunnelPool,
+    previews: PreviewAccess,
 ) -> list[web.RouteDef]:
     """Return the routes that deploy stacks. Register them before `routes`, which matches the same paths."""
 
@@ -94,7 +96,7 @@ def deploy_routes(
         from worker.api.projects.images import describe_bypassed_builds, find_stale_tasks, pin_deployment_images
 
         manager.require_local_manager()
-        async with http.interrupt_on_disconnect(request):
+        async with http.interrupt_on_disconnect(request), previews.confine(request.match_info["name"]):
             deployment, credentials = (
                 await http.read_json(request, Deployment),
                 await manager.get(REGISTRY_CREDENTIALS_PATH, {}),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from aiohttp import web
 
 from common.api import http
@@ -20,13 +22,11 @@ from worker.builder.content import TreeReceiver
 
 
 def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRoleImageAccess) -> list[web.RouteDef]:
-    async def find_missing(request: web.Request) -> web.Response:
-        receiver = create_tree_receiver(request, builder)
+    async def find_missing(request: web.Request, receiver: TreeReceiver) -> web.Response:
         response: MissingContentJson = {"Missing": await receiver.find_missing(stream_request_body(request))}
         return http.json_response(response)
 
-    async def recover(request: web.Request) -> web.Response:
-        receiver = create_tree_receiver(request, builder)
+    async def recover(request: web.Request, receiver: TreeReceiver) -> web.Response:
         image = parse_reference(request.query.get("image", "")).with_default_tag()
         if not files.distribution.is_cluster_registry(image.domain):
             raise InvalidArgument(f"cannot take content from {image}: name an image of the built-in registry")
@@ -40,8 +40,7 @@ def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRo
         response: MissingContentJson = {"Missing": await receiver.recover(images, stream_request_body(request))}
         return http.json_response(response)
 
-    async def store_files(request: web.Request) -> web.Response:
-        receiver = create_tree_receiver(request, builder)
+    async def store_files(request: web.Request, receiver: TreeReceiver) -> web.Response:
         if not receiver.stack:
             raise InvalidArgument("missing required parameter 'stack'")
         reference = files.image_reference(receiver.stack, request.query.get("tag", ""))
@@ -53,16 +52,25 @@ def routes(builder: LocalImageBuilder, files: ProjectFileStore, access: DeployRo
             await files.store_tree(reference, tree, deployed)
         return http.json_response({"Image": str(reference)}, 201)
 
+    def with_receiver(handler: Callable[[web.Request, TreeReceiver], Awaitable[web.Response]]) -> http.Handler:
+        async def handle(request: web.Request) -> web.Response:
+            stack = request.query.get("stack", "")
+            async with access.previews.register_and_confine(stack) as preview_id:
+                return await handler(request, create_tree_receiver(request, builder, stack, preview_id))
+
+        return handle
+
     return [
-        web.post(MISSING_CONTENT_PATH, find_missing),
-        web.post(RECOVER_CONTENT_PATH, recover),
-        web.post(FILES_FROM_CONTENT_PATH, store_files),
+        web.post(MISSING_CONTENT_PATH, with_receiver(find_missing)),
+        web.post(RECOVER_CONTENT_PATH, with_receiver(recover)),
+        web.post(FILES_FROM_CONTENT_PATH, with_receiver(store_files)),
     ]
 
 
-def create_tree_receiver(request: web.Request, builder: LocalImageBuilder) -> TreeReceiver:
+def create_tree_receiver(
+    request: web.Request, builder: LocalImageBuilder, stack: str, preview_id: str = ""
+) -> TreeReceiver:
     """Return the receiver of the tree that the request names. Raises Forbidden and InvalidArgument."""
-    stack = request.query.get("stack", "")
     if stack:
         authorize_stack(stack)
     elif caller.current_caller().role == DEPLOY:
@@ -70,4 +78,4 @@ def create_tree_receiver(request: web.Request, builder: LocalImageBuilder) -> Tr
 
     if not (name := request.query.get("tree")):
         raise InvalidArgument("missing required parameter 'tree'")
-    return TreeReceiver(builder, stack, name)
+    return TreeReceiver(builder, stack, name, preview_id)

@@ -117,6 +117,7 @@ class _ImageEndpoints:
         if reference is None:
             raise InvalidArgument("missing required parameter 'repo'")
         await self._access.check_image_name(str(reference))
+        await self._access.check_new_name(request.match_info["name"], str(reference))
         self._images.tag(stored, reference, collectible=http.query_bool(request, "collectible"))
         return http.empty_response(201)
 

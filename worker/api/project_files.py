@@ -18,26 +18,29 @@ from common.protocol.project_files_api import (
     UPLOAD_FILES_PATH,
     CheckFilesRequest,
 )
+from worker.api.preview_access import PreviewAccess
 from worker.api.projects.files import ProjectFileStore, check_local_volume, find_local_directories
 from worker.api.uploads import read_compressed_json, stream_request_body
 from worker.volumes.local import LocalVolumeStore
 
 
-def routes(files: ProjectFileStore) -> list[web.RouteDef]:
+def routes(files: ProjectFileStore, previews: PreviewAccess) -> list[web.RouteDef]:
     async def upload(request: web.Request) -> web.Response:
         stack = authorize_stack(request.match_info["name"])
         reference = files.image_reference(stack, request.query.get("tag", ""))
         files.manager.require_local_manager()
-        await files.store(reference, stream_request_body(request))
+        async with previews.register_and_confine(stack):
+            await files.store(reference, stream_request_body(request))
         return http.json_response({"Image": str(reference)}, 201)
 
     async def combine(request: web.Request) -> web.Response:
         stack = authorize_stack(request.match_info["name"])
         query = request.query
         files.manager.require_local_manager()
-        await files.combine(
-            stack, tag=query.get("tag", ""), deployed=query.get("deployed", ""), uploaded=query.get("uploaded", "")
-        )
+        async with previews.register_and_confine(stack):
+            await files.combine(
+                stack, tag=query.get("tag", ""), deployed=query.get("deployed", ""), uploaded=query.get("uploaded", "")
+            )
         return web.Response(status=204)
 
     async def check(request: web.Request) -> web.Response:

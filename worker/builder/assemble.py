@@ -46,7 +46,11 @@ async def assemble_image(
         history=history,
     )
     return await build.components.images.components.add_image(
-        build.layer_pins, encode_image_config(image), layers, collectible=build.request.collectible
+        build.layer_pins,
+        encode_image_config(image),
+        layers,
+        collectible=build.request.collectible,
+        preview_id=build.preview_id,
     )
 
 

@@ -6,7 +6,7 @@ Both frontends (the classic POST /build and BuildKit) use it. Nothing here depen
 from __future__ import annotations
 
 from asyncio import StreamReader, StreamWriter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from datetime import datetime
@@ -93,14 +93,29 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class BuildConfinement:
-    """Ties a build to `stack`. `check_repository` raises Forbidden if an image's repository belongs to another user's stack."""
+    """Ties a build to `stack`. `check_repository` raises Forbidden if an image's repository belongs to another user's stack.
+
+    Otherwise, it returns the owner or "". `preview_id` is set if the stack is a preview.
+    """
 
     stack: str
-    check_repository: Callable[[ImageReference], Awaitable[object]]
+    check_repository: Callable[[ImageReference], Awaitable[str]]
+    preview_id: str = ""
 
     def scope_cache_name(self, name: str) -> str:
         """Return a cache key or cache mount ID that no other stack can produce, because stack names contain no colon."""
+        if self.preview_id:
+            return preview_cache_prefix(self.preview_id) + name
         return f"stack {self.stack}: {name}"
+
+
+# Takes a build's tags and the sources of its contexts. The build runs within the returned context.
+ConfineBuild = Callable[[Sequence[str], Iterable[str]], AbstractAsyncContextManager[BuildConfinement | None]]
+
+
+def preview_cache_prefix(preview_id: str) -> str:
+    """Return the prefix of a preview's cache keys, cache mounts and workspaces, or "" without a preview."""
+    return f"preview {preview_id}: " if preview_id else ""
 
 
 class BuildClient(Protocol):

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.text.image_reference import ImageReference, parse_reference
 from worker.builder.base import BuildClient, BuildConfinement, BuildRequest
+from worker.builder.confinement import foreign_image_error
 from worker.builder.reporter import BuildStepReporter
 from worker.host.locks import KeyedLocks
 from worker.images.catalog import StoredImage
@@ -63,16 +64,22 @@ class BaseImageResolver:
         Raises Forbidden, or the registry's error.
         """
         if self.distribution.is_cluster_registry(reference.domain):
-            await confinement.check_repository(reference)
+            await self._check_owner(reference, confinement)
             return
         image = self._find_local(str(reference), None)
         if image is None:
             return  # the registry authorizes the pull
         origin = find_image_origin(self.images, self.distribution, image, reference)
         if origin is ImageOrigin.LOCAL:
-            await confinement.check_repository(reference)
+            await self._check_owner(reference, confinement)
         elif origin is ImageOrigin.PRIVATE:
             await self.distribution.describe(reference, await self.client.get_credentials(reference.domain))
+
+    async def _check_owner(self, reference: ImageReference, confinement: BuildConfinement) -> None:
+        owner = await confinement.check_repository(reference)
+        # The managers know only the builds that were pushed.
+        if confinement.preview_id and not owner and self.images.components.catalog.is_unpublished_build(reference):
+            raise foreign_image_error(confinement.stack, reference)
 
     def _find_local(self, name: str, platform: Platform | None) -> StoredImage | None:
         try:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from common.settings import DaemonSettings
-from worker.builder.base import BuildClient, BuildConfinement, BuildContext, BuildRequest
+from worker.builder.base import BuildClient, BuildConfinement, BuildContext, BuildRequest, preview_cache_prefix
 from worker.builder.base_images import BaseImageResolver
 from worker.builder.cachemounts import BuildCacheMounts
 from worker.builder.container import BuildCommandRunner
@@ -114,7 +114,12 @@ class RunningBuild:
 
     def cache_key(self, kind: str, parent: str, *parts: object) -> str:
         """Return the key of a step in the part of the build cache that this build may use."""
-        return build_step_cache_key(self.scope_cache_name(kind), parent, *parts)
+        key = build_step_cache_key(self.scope_cache_name(kind), parent, *parts)
+        return preview_cache_prefix(self.preview_id) + key
+
+    @property
+    def preview_id(self) -> str:
+        return self.confinement.preview_id if self.confinement else ""
 
     def scope_cache_name(self, name: str) -> str:
         return self.confinement.scope_cache_name(name) if self.confinement else name

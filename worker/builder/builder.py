@@ -39,6 +39,7 @@ from worker.builder.layout import BuildDirectoryLayout
 from worker.builder.memory_limit import default_memory_limit, limit_memory
 from worker.builder.overlays import BuildStepOverlays
 from worker.builder.plan import BuildPlan, BuildStage, make_build_plan
+from worker.builder.previews import PreviewBuildData
 from worker.builder.pruning import BuildCache
 from worker.builder.reporter import BuildReporter
 from worker.builder.resource_guard import (
@@ -90,6 +91,7 @@ class LocalImageBuilder:
             containers=BuildCommandRunner(settings, runtime),
         )
         self.cache = BuildCache(self._components)
+        self.previews = PreviewBuildData(images, self.cache)
         self._network_lock = asyncio.Lock()
         self._active_builds: set[asyncio.Task[object]] = set()  # tasks that hold a workspace or push stages
 
@@ -214,6 +216,9 @@ class LocalImageBuilder:
                 self._active_builds.add(push)
                 push.add_done_callback(self._active_builds.discard)
         return stored.id
+
+    async def remove_preview(self, stack: str, preview_id: str) -> None:
+        await self.previews.remove(stack, preview_id)
 
     def stage_images(self, stack: str, service: str) -> StageImages:
         return StageImages(self._components, stack, service)

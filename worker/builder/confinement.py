@@ -1,4 +1,4 @@
-"""Restricts the builds of users with the deploy role to what a task of their stack could do.
+"""Restricts the builds of users with the deploy role, and all builds of previews, to what a task of their stack could do.
 
 A confined build has its own part of the build cache, runs its commands on a network that isolates them from all containers, and never
 makes the daemon fetch a URL. worker/builder/base_images.py checks the images that it reads.
@@ -12,6 +12,7 @@ from common.auth.caller import DEPLOY
 from common.errors import Forbidden
 from common.model import NetworkSpec
 from common.model.container import Resources
+from common.text.image_reference import ImageReference
 from worker.builder.base import BuildRequest
 from worker.network.model.options import ICC
 
@@ -23,6 +24,13 @@ _ALLOWED_RESOURCES = ("memory", "memory_swap", "cpu_period", "cpu_quota", "cpuse
 
 def forbidden_in_build(action: str, alternative: str) -> Forbidden:
     return Forbidden(f"role {DEPLOY} is not allowed to {action} in a build: {alternative}")
+
+
+def foreign_image_error(preview: str, image: ImageReference) -> Forbidden:
+    return Forbidden(
+        f"preview {preview} is not allowed to use image {image.familiar_reference}, which belongs to another stack: "
+        "build it as part of the preview"
+    )
 
 
 def confine_request(request: BuildRequest) -> BuildRequest:

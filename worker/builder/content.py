@@ -15,7 +15,7 @@ from pathlib import Path
 from common.errors import InvalidArgument
 from common.fs.file_tree import TreeEntry
 from common.protocol.content_transfer import batch_chunks
-from worker.builder.base import BuildContext
+from worker.builder.base import BuildContext, preview_cache_prefix
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.file_workers import HelperProcessPool
 from worker.builder.files.job_types import CheckOutTreeJob, FindMissingContentJob, ReceiveTreeJob, RecoverContentJob
@@ -37,6 +37,7 @@ class TreeReceiver:
     builder: LocalImageBuilder
     stack: str
     name: str
+    preview_id: str = ""
 
     async def find_missing(self, prefixes: AsyncIterator[bytes]) -> str:
         async with self._open_store() as store, self.builder.helper_pool() as helpers:
@@ -71,7 +72,8 @@ class TreeReceiver:
     ) -> AsyncIterator[BuildContext]:
         """Provide the tree as a directory, which must not be changed. The store is free for other uploads meanwhile."""
         owner = f"stack {self.stack}" if self.stack else "directory"
-        async with self.builder.persistent_workspace(f"{owner}: {self.name}") as mirror:
+        prefix = preview_cache_prefix(self.preview_id)
+        async with self.builder.persistent_workspace(f"{prefix}{owner}: {self.name}") as mirror:
             async with self._open_store() as store:
                 await self._receive(helpers, store, transfer)
                 job = CheckOutTreeJob(do="checkout", store=str(store), tree=self.name, folder=str(mirror))
@@ -80,7 +82,8 @@ class TreeReceiver:
 
     def _open_store(self) -> AbstractAsyncContextManager[Path]:
         owner = f"stack {self.stack}" if self.stack else f"directory {self.name}"
-        return self.builder.persistent_workspace(f"content of {owner}", is_verified=True)
+        prefix = preview_cache_prefix(self.preview_id)
+        return self.builder.persistent_workspace(f"{prefix}content of {owner}", is_verified=True)
 
     async def _receive(self, helpers: HelperProcessPool, store: Path, transfer: AsyncIterator[bytes]) -> None:
         max_bytes = self.builder.usable_disk_space()

@@ -109,6 +109,16 @@ class BuildCache:
         matches = _filter_predicate(filters)
         return [row for row in self.list_records() if row.kind != "internal" and matches(row)]
 
+    def find_by_prefix(self, prefix: str) -> list[BuildCacheRecord]:
+        """Return the snapshots whose keys, and the directories whose IDs, start with the prefix."""
+        ids = {snapshot.id for snapshot in self._components.snapshots if snapshot.key.startswith(prefix)}
+        ids.update(mount.name for mount in self._components.caches if mount.id.startswith(prefix))
+        return [row for row in self.list_records() if row.id in ids]
+
+    async def remove_records(self, rows: Iterable[BuildCacheRecord]) -> None:
+        """Remove records, which must not be in use."""
+        await self._remove(rows, 0, 0)
+
     def disk_usage(self) -> list[dict[str, Any]]:
         return [row.to_api() for row in self.list_records() if row.kind != "internal"]
 

@@ -39,6 +39,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     `authorized_stacks` have proved their access to a private image (worker/agent/image_access.py).
     `pulled_tags` were last pointed at the image by a pull, rather than by a build, a load or a user. Some may have moved on since.
     `source_blobs` are kept for other nodes, by repository: its manifest and layer blobs, if `manifest` lists another compression.
+    `preview_id` identifies the preview whose build created the image (worker/builder/previews.py).
     """
 
     id: str
@@ -51,6 +52,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
     authorized_stacks: tuple[str, ...] = ()
     pulled_tags: tuple[str, ...] = ()
     source_blobs: dict[str, tuple[str, ...]] = {}
+    preview_id: str = ""
 
 
 class StoredImage:
@@ -159,6 +161,15 @@ class ImageCatalog:
             with suppress(NoSpace):
                 self._write_record(stored.record)
 
+    def revoke_stack(self, stack: str) -> None:
+        """Undo `authorize_stack` for all images."""
+        for stored in self._images.values():
+            if stack in stored.record.authorized_stacks:
+                stacks = tuple(other for other in stored.record.authorized_stacks if other != stack)
+                stored.record = msgspec.structs.replace(stored.record, authorized_stacks=stacks)
+                with suppress(NoSpace):
+                    self._write_record(stored.record)
+
     def add_source_blobs(self, image: str, repository: str, digests: Iterable[str]) -> None:
         """Keep a repository's blobs for as long as the image exists. On a full disk, this is recorded in memory only."""
         stored = self._images[image]
@@ -189,6 +200,12 @@ class ImageCatalog:
             return bool(reference.tag) and not self.repository_digests(reference._replace(digest=""))
         except NotFound:
             return False
+
+    def is_unpublished_build(self, reference: ImageReference) -> bool:
+        """Return whether the reference's tag names an image that a deploy has built here, and not pushed under that name."""
+        if not self.is_unpublished_tag(reference) or reference.digest:
+            return False
+        return self.find(str(reference)).record.collection is not None
 
     def digest_references(self) -> Iterator[tuple[ImageReference, StoredImage]]:
         for image, references in self._references_by_image.items():

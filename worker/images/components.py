@@ -41,6 +41,7 @@ class ImageStoreComponents:
         manifest: bytes = b"",
         commit_source: ImageCommitSource | None = None,
         collectible: bool = False,
+        preview_id: str = "",
     ) -> StoredImage:
         """Create an image from a config and its layers, or return the existing image with that config.
 
@@ -56,7 +57,12 @@ class ImageStoreComponents:
             if image not in self.catalog:  # a concurrent pull by a user must not become collectible
                 state = ImageCollectionState() if collectible else None
                 record = ImageRecord(
-                    id=image, manifest=digest, parent=parent, commit_source=commit_source, collection=state
+                    id=image,
+                    manifest=digest,
+                    parent=parent,
+                    commit_source=commit_source,
+                    collection=state,
+                    preview_id=preview_id,
                 )
                 self.catalog.add(StoredImage(record, parse_image_config(config), parse_manifest(manifest)))
         self.catalog.record_use(image, collectible=collectible)

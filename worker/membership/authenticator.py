@@ -60,6 +60,21 @@ class UserAuthenticator:
         self._last_confirmed_time = 0.0  # event loop time at which the cache was last known to be current
         self._connections: dict[int, tuple[AuthenticatedUser, web.Request]] = {}
         self._sync_error = ""  # why the manager could not confirm that the cache is current
+        self._preview_groups: frozenset[str] | None = None  # None until the first update
+
+    async def get_preview_groups(self) -> frozenset[str]:
+        """Return the last known names of the cluster's preview groups. Only managers know any.
+
+        The first call waits briefly for a starting manager. It never fails, because admins can build while the manager is down.
+        """
+        if not self._membership.runs_manager:
+            return frozenset()
+        if self._preview_groups is None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._cache_wait_timeout()):
+                    await self._cache_current.wait()
+        self._preview_groups = self._preview_groups or frozenset()
+        return self._preview_groups
 
     async def authenticate_token(self, token: str) -> AuthenticatedUser:
         """Raises Unauthorized or Unavailable."""
@@ -259,6 +274,7 @@ class UserAuthenticator:
         self._cache_updated.set()
         self._cache_updated = asyncio.Event()
         if update.all:
+            self._preview_groups = frozenset(update.preview_groups)
             self._last_confirmed_time = asyncio.get_running_loop().time()
             self._sync_error = ""
             self._cache_current.set()

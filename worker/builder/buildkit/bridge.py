@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from common.errors import NotFound, ShoalError, Unsupported
-from worker.builder.base import ImageBuilder
+from worker.builder.base import BuildConfinement, ConfineBuild, ImageBuilder
 from worker.builder.buildkit.attributes import FRONTENDS, parse_frontend_attrs
 from worker.builder.buildkit.errors import DockerfileStatusError, line_number_of_parse_error
 from worker.builder.buildkit.file_access import read_file, stat_file
@@ -76,8 +76,11 @@ Headers = Mapping[str, str]
 
 
 class LLBBridgeService:
-    def __init__(self, builder: ImageBuilder, jobs: BuildJobs, sessions: BuildSessions, worker: Worker) -> None:
+    def __init__(
+        self, builder: ImageBuilder, jobs: BuildJobs, sessions: BuildSessions, worker: Worker, confine: ConfineBuild
+    ) -> None:
         self._builder = builder
+        self._confine = confine
         self._jobs = jobs
         self._sessions = sessions
         # encoded once: it is large, and each build requests it three times
@@ -162,25 +165,32 @@ class LLBBridgeService:
             raise Unsupported(f"frontend {frontend!r} is not supported: only Dockerfile builds are supported")
         job.attrs = dict(attrs)
         options = parse_frontend_attrs(attrs, imports)
+        contexts = [source for name, source in attrs.items() if name.partition(":")[0] == "context"]
         try:
-            async with AsyncExitStack() as stack:
+            async with self._confine(job.tags, contexts) as confinement, AsyncExitStack() as stack:
                 workspace = await stack.enter_async_context(self._builder.workspace())
-                sources = await self._open_sources(job, workspace, stack)
+                sources = await self._open_sources(job, workspace, stack, confinement)
                 async with self._builder.guard_resources():
                     request, context = await sources.load(options)
                 request = replace(request, tags=job.tags)
-                image = await self._builder.build(request, context, job.progress, sources.session, sources.helpers)
+                image = await self._builder.build(
+                    request, context, job.progress, sources.session, sources.helpers, confinement=confinement
+                )
         except ShoalError as error:
             raise _with_location(error, job.progress) from None
         job.images.add(image)
         return image
 
-    async def _open_sources(self, job: BuildJob, directory: Path, stack: AsyncExitStack) -> BuildSourceFetcher:
+    async def _open_sources(
+        self, job: BuildJob, directory: Path, stack: AsyncExitStack, confinement: BuildConfinement | None = None
+    ) -> BuildSourceFetcher:
         """Return a fetcher that downloads into `directory` and is valid until `stack` closes."""
         session = await self._sessions.get(job.request.session)
         helpers = await stack.enter_async_context(self._builder.helper_pool())
 
         async def persistent_dir(name: str) -> Path:
+            if confinement:
+                name = confinement.scope_cache_name(name)
             return await stack.enter_async_context(self._builder.persistent_workspace(name))
 
         return BuildSourceFetcher(

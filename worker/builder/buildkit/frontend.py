@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from common.errors import InvalidArgument
-from worker.builder.base import ImageBuilder
+from worker.builder.base import ConfineBuild, ImageBuilder
 from worker.builder.buildkit import SESSION_HEADER, SHARED_KEY_HEADER
 from worker.builder.buildkit.bridge import LLBBridgeService
 from worker.builder.buildkit.cache import BuildKitCacheService
@@ -24,10 +24,10 @@ from worker.builder.pruning import BuildCache
 class BuildKitFrontend:
     """The entry point for BuildKit clients. `name` is the node name, which clients see as the worker id."""
 
-    def __init__(self, builder: ImageBuilder, cache: BuildCache, name: str) -> None:
+    def __init__(self, builder: ImageBuilder, cache: BuildCache, name: str, confine: ConfineBuild) -> None:
         self._sessions = BuildSessions()
         jobs, worker = BuildJobs(), describe_buildkit_worker(name)
-        bridge = LLBBridgeService(builder, jobs, self._sessions, worker)
+        bridge = LLBBridgeService(builder, jobs, self._sessions, worker, confine)
         control = BuildKitControlService(jobs, bridge, BuildResultExporter(builder, self._sessions), worker)
         methods = (
             control.methods()

@@ -99,6 +99,9 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
     rows = {row.name.partition(" ")[0]: row for row in role_permissions.KIND_PERMISSIONS}
     rows |= {"webcertificates": rows["web"], "volumehomes": rows["volumes"], "backuptargets": rows["backups"]}
     rows |= {"registryaccounts": rows["registry"], "receivers": rows["notification"], "slotpins": rows["pins"]}
+    rows |= {"previewgroups": rows["preview"]}
+    empty_view = MagicMock()
+    empty_view.find.return_value = []
     for kind in KINDS:
         name = stored_name(kind)
         unowned = MagicMock(spec=kind)
@@ -108,7 +111,7 @@ def test_every_stored_kind_has_a_visibility_rule() -> None:
             name in needed_for_requests | visible_unless_owned
             or rows[name.lower().removesuffix("s") + "s"].others == role_permissions.SEE
         )
-        assert StackScopedView(MagicMock(), ALICE.stacks).is_visible(unowned) is visible, name
+        assert StackScopedView(empty_view, ALICE.stacks).is_visible(unowned) is visible, name
 
 
 async def test_foreign_networks_and_secrets_are_unusable_unless_shared(manager: Api, alice: dict[str, str]) -> None:

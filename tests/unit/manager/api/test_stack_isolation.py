@@ -37,6 +37,7 @@ from common.model import (
     TaskStatus,
 )
 from common.net.tunnel_api import LOCATE_PATH
+from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.protocol import registry_api
 from manager.api import networks, nodes, secrets_configs, services, tasks
 from manager.scheduling.allocator.networks import VNI_OPTION
@@ -58,6 +59,7 @@ SHARED_OBJECTS = (
     ("config", "ID", {"Data": "eA=="}),
     ("network", "Id", {"Driver": "overlay"}),
 )
+PREVIEW_PATHS = (f"{PREVIEWS_PATH}/{{name}}", f"{PREVIEW_GROUPS_PATH}/{{name}}")  # see test_preview_access.py
 STREAMING_PATHS = ("/shoal/v1/events", "/shoal/v1/users", "/shoal/v1/users/listener", "/shoal/v1/cluster/watch")
 
 
@@ -172,9 +174,9 @@ def objects_for_path(path: str, objects: list[Any]) -> list[Any]:
 async def request_for(cluster: TwoStackCluster, path: str, object: Any) -> tuple[object, dict[str, str]]:
     """Return a valid body and query parameters for `path` that leave the object's spec unchanged."""
     if path == f"{STACKS}/{{name}}":
-        return deployment(object.spec.name, USERS[object.spec.name][1]), {}
+        return deployment(object.spec.name, 0), {}
     if path == f"{STACKS}/{{name}}/run":
-        return {**deployment(object.spec.name, USERS[object.spec.name][1]), "Only": ["it"]}, {"dry-run": "1"}
+        return {**deployment(object.spec.name, 0), "Only": ["it"]}, {"dry-run": "1"}
     if path.startswith(f"{STACKS}/{{name}}/down"):
         return {"Services": [f"{object.spec.name}_absent"]}, {}
     if path == f"{STACKS}/{{name}}/images":
@@ -209,7 +211,7 @@ async def test_paths_treat_objects_of_another_stack_as_nonexistent(cluster: TwoS
 async def test_paths_accept_objects_of_the_users_own_stack(cluster: TwoStackCluster) -> None:
     assert (await cluster.call_as(ALICE, "GET", f"{LOCATE_PATH}/shop_it.1"))[0] == 200
     for method, path in cluster.routes():
-        if DEPLOY not in ROUTE_POLICY.get(f"{method} {path}", ()):
+        if DEPLOY not in ROUTE_POLICY.get(f"{method} {path}", ()) or path in PREVIEW_PATHS:
             continue
         for object in objects_for_path(path, [*cluster.objects_of("shop"), *cluster.manager.store.view().all(Node)])[
             :1
@@ -338,7 +340,7 @@ async def test_view_role_sees_everything_except_secrets(cluster: TwoStackCluster
     vera = Caller("vera", VIEW)
     secrets = [form for number in "123" for form in (f"hunter{number}", b64encode(f"hunter{number}".encode()).decode())]
     for method, path in cluster.routes():
-        if VIEW not in ROUTE_POLICY.get(f"{method} {path}", ()) or path in STREAMING_PATHS:
+        if VIEW not in ROUTE_POLICY.get(f"{method} {path}", ()) or path in (*STREAMING_PATHS, *PREVIEW_PATHS):
             continue
         assert method == "GET", path
         for object in objects_for_path(path, [*cluster.objects_of("shop"), *cluster.manager.store.view().all(Node)])[

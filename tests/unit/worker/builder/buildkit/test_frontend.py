@@ -7,7 +7,7 @@ import base64
 import hashlib
 import json
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -98,6 +98,7 @@ class _FakeBuilder:
         progress: BuildProgressCallback,
         client: BuildClient | None = None,
         helpers: Any = None,
+        confinement: Any = None,
     ) -> str:
         assert context is not None
         assert client is not None
@@ -190,7 +191,7 @@ def builder(tmp_path: Path) -> _FakeBuilder:
 
 
 def _frontend(builder: _FakeBuilder) -> BuildKitFrontend:
-    return BuildKitFrontend(builder, None, "n1")  # type: ignore[arg-type]  # no test here asks for the cache
+    return BuildKitFrontend(builder, None, "n1", lambda *_: nullcontext())  # type: ignore[arg-type]  # no test here asks for the cache
 
 
 _TREE = {"Dockerfile": b"FROM x\nRUN it\nCOPY . /\n", "a": b"A", "b": b"B", ".dockerignore": b"b\n# no\n"}
