@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.model import Service, Stack, StackVariables
+from common.model import Preview, Service, Stack, StackVariables
 from common.one_off import ONE_OFF_LABEL
 from manager.state.lookup import stack_name_of
 from manager.state.maintenance import apply_maintenance
@@ -26,6 +26,7 @@ class DesiredState:
     def __init__(self, view: StoreView) -> None:
         services = (each for each in view.all(Service) if ONE_OFF_LABEL not in each.spec.labels)
         self.services = {each.id: each for each in services if not each.pending_delete}
+        self.previews = {each.spec.name: each for each in view.all(Preview)}
         self._stacks = [*view.all(Stack)]
         self._variables = [*view.all(StackVariables)]
         self._is_restoring = any(active_restores(view))
@@ -58,6 +59,10 @@ class StateChange(NamedTuple):
     before: DesiredState
     after: DesiredState
     is_request: bool
+
+    def removes_preview(self, stack: str) -> bool:
+        remaining = self.after.previews.get(stack)
+        return stack in self.before.previews and (remaining is None or remaining.pending_delete)
 
     def list_differences(self) -> Iterator[Difference]:
         for stack, aspect in _changed_keys(self.before.stack_aspects(), self.after.stack_aspects()):

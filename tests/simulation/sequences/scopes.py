@@ -78,4 +78,6 @@ class CommandScope:
         stack, role, aspect = difference
         if not change.is_request and (aspect == "restart" or not change.before.is_idle(stack)):
             return False  # the managers restart dependents as declared, and finish or roll back earlier commands
+        if not change.is_request and change.removes_preview(stack):
+            return False  # it has expired, which preview_checks.py verifies
         return stack != self._stack or not self.allows(role, aspect)
