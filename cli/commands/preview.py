@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, quiet_option
@@ -53,7 +53,7 @@ REMOVAL_POLL_INTERVAL = 0.2  # seconds
 )
 @name_argument("GROUP")
 @click.pass_obj
-def create(session: CliSession, name: str, **settings: Any) -> None:
+def create(session: CliSession, /, name: str, **settings: Any) -> None:
     """Stacks named GROUP-NUMBER are then previews. For an existing group, only the given settings change, and "" clears one."""
     request = {}
     for field, value in settings.items():
@@ -65,6 +65,8 @@ def create(session: CliSession, name: str, **settings: Any) -> None:
 
 
 def _format_expiry(preview: PreviewJson) -> str:
+    if preview["RemovalBlockers"]:
+        return f"removing: {preview['RemovalBlockers'][0]}"
     if preview["IsRemoving"]:
         return "removing"
     remaining = timestamp_seconds(preview["ExpiresAt"]) - time.time()
@@ -134,9 +136,16 @@ def _remove_preview(session: CliSession, name: str, groups: set[str]) -> None:
         print(f"Preview {name} does not exist or has expired", file=sys.stderr)
         return
 
-    print(f"Waiting for the tasks of {removed['Name']} to stop", file=sys.stderr)
-    while any(preview["ID"] == removed["ID"] for preview in session.client.get(PREVIEWS_PATH)):
+    print(f"Waiting for the nodes to delete {removed['Name']}", file=sys.stderr)
+    while preview := _find_preview(session, removed["ID"]):
+        if blockers := "; ".join(preview["RemovalBlockers"]):
+            raise CliError(f"preview {preview['Name']} is stopped, but {blockers}. It is deleted once that use ends")
         session.client.clock.sleep(REMOVAL_POLL_INTERVAL)
+
+
+def _find_preview(session: CliSession, id: str) -> PreviewJson | None:
+    previews: list[PreviewJson] = session.client.get(PREVIEWS_PATH)
+    return next((preview for preview in previews if preview["ID"] == id), None)
 
 
 def _list_groups(session: CliSession) -> list[PreviewGroupJson]:

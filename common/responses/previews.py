@@ -15,6 +15,7 @@ class PreviewJson(TypedDict):
     DeployedAt: str
     ExpiresAt: str
     IsRemoving: bool
+    RemovalBlockers: list[str]  # what other stacks still need of it
 
 
 class PreviewGroupJson(TypedDict):

@@ -19,6 +19,7 @@ from common.responses.previews import PreviewGroupJson, PreviewJson
 from manager.api.base import Endpoints
 from manager.api.web import service_urls
 from manager.stacks.revisions import find_stack
+from manager.state.preview_objects import describe_removal_blockers
 from manager.state.previews import find_preview, find_preview_group, preview_expiry
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -158,6 +159,7 @@ def _preview_json(view: StoreView, preview: Preview) -> PreviewJson:
         "DeployedAt": timestamp_json(preview.deployed_at),
         "ExpiresAt": timestamp_json(preview_expiry(preview, group)),
         "IsRemoving": preview.pending_delete,
+        "RemovalBlockers": describe_removal_blockers(view, preview),
     }
 
 

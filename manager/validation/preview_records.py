@@ -30,6 +30,7 @@ from common.model import (
 from common.model.kinds import kind_noun
 from common.reasons import ErrorCode
 from manager.state.lookup import summarize_names
+from manager.state.preview_objects import describe_removal_blockers
 from manager.state.previews import find_group_of_stack, find_preview, find_preview_group, find_reserving_preview
 from manager.state.scoped_view import StackOwnership
 from manager.store.base import Change, PutObject, StoredObject, StoreView
@@ -80,6 +81,8 @@ def register_preview(view: StoreView, stack: str, *, renews: bool) -> Preview:
         spec = PreviewSpec(name=stack, group=group.spec.name)
         return Preview(id=random_object_id(), spec=spec, deployed_at=view.now)
 
+    if blockers := describe_removal_blockers(view, preview):
+        raise Conflict(f"preview {stack} is not fully removed: {'; '.join(blockers)}. Use another number")
     if preview.pending_delete:
         raise Conflict(
             f"preview {stack} is being removed: try again once `shoal preview ls` no longer lists it",

@@ -51,6 +51,7 @@ import common.settings
 import manager.api.balance
 import manager.api.data_path.encryption
 import manager.api.job_runs
+import manager.api.previews
 import manager.api.stack_removal
 import manager.api.start_stop
 import manager.api.summaries
@@ -106,6 +107,7 @@ import manager.store.raft.peers.wire
 import manager.store.raft.stats
 import manager.store.raft.wal
 import manager.store.transaction
+import manager.validation.preview_limits
 import manager.validation.swarm
 import shoal.data_format
 import worker.agent.actions
@@ -445,6 +447,8 @@ API: dict[str, Any] = {
     "volume choice request": manager.api.volume_choice.ChooseVolumeRequest,
     "services start request": manager.api.start_stop.StartServicesRequest,
     "services stop request": manager.api.start_stop.StopServicesRequest,
+    "preview group request": manager.api.previews.PreviewGroupRequest,
+    "preview defaults label": manager.validation.preview_limits._AppliedDefaults,
     "stack removal request": manager.api.stack_removal.StackRemovalRequest,
     "volume move request": manager.api.volumes.MoveVolumeRequest,
     "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
