@@ -4,7 +4,7 @@
     privileged: AdminOnly[bool] = False
     url: Annotated[str, Policy(effect=Effect.CONNECTS, mask=Mask.URL_QUERY)] = ""
 
-manager/validation/confinement.py enforces the declarations for the deploy role, and common/auth/redaction.py applies them to
+manager/validation/confinement_policy.py enforces the declarations for the deploy role, and common/auth/redaction.py applies them to
 responses for the view role. The fields inside an admin-only field need no declaration.
 """
 

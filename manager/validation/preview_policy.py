@@ -157,7 +157,11 @@ class PreviewPolicy(ConfinementPolicy):
                 yield Violation("ipam", pool, f"is not allowed to reserve the subnet {pool.subnet}")
 
     def is_listed(self, kind: type[Any], name: str) -> bool:
-        names = {Network: self.group.networks, Secret: self.group.secrets, Config: self.group.configs}
+        names: dict[type[Any], list[str]] = {
+            Network: self.group.networks,
+            Secret: self.group.secrets,
+            Config: self.group.configs,
+        }
         return name in names[kind]
 
     def is_own_name(self, name: str) -> bool:

@@ -56,7 +56,7 @@ def fix_reference(file: OverrideFile, stack: str, kind: type[Any], name: str) ->
         if kind is Network:
             file.override((section, key), {})
         else:
-            variable = re.sub(r"[^A-Z0-9]", "_", f"{noun}_{key}".upper())
+            variable = re.sub(r"[^A-Z0-9]", "_", f"preview_{noun}_{key}".upper())
             file.override((section, key), {"environment": variable})
             file.required_variables.append(variable)
     return bool(keys)

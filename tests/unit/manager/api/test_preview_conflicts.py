@@ -88,7 +88,7 @@ def load_request(directory: Path, number: int, *texts: str) -> dict[str, Any]:
     paths = [directory / f"{index}.yaml" for index in range(len(texts))]
     for path, text in zip(paths, texts, strict=True):
         path.write_text(text)
-    env = {"SHOAL_PREVIEW_HOST": f"{number}.preview.internal", "SECRET_KEY": "test"}
+    env = {"SHOAL_PREVIEW_HOST": f"{number}.preview.internal", "PREVIEW_SECRET_KEY": "test"}
     compose = load_compose([*map(str, paths)], env, compose_mode=True, name=f"shop-pr-{number}")
     files = read_secrets_and_configs(compose)
     contents = {f"{section}_{key}": data for section in files for key, data in files[section].items()}
@@ -136,7 +136,9 @@ secrets: {key: {external: true}}
     message = await resolve(manager, tmp_path, text)
     for conflict in ("port 8080", "port 5432", "secret key", "name postgres", "networks.default"):
         assert conflict in message
-    assert message.endswith("shoal env set -p shop-pr COMPOSE_FILE=compose.yaml:compose.preview.yaml SECRET_KEY=VALUE")
+    assert message.endswith(
+        "shoal env set -p shop-pr COMPOSE_FILE=compose.yaml:compose.preview.yaml PREVIEW_SECRET_KEY=VALUE"
+    )
     assert list_open_routes(manager) == {"43.preview.internal:80"}
     assert "postgres" in find_service(manager, "shop-pr-43_db").spec.task_template.networks[0].aliases
 
