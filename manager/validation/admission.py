@@ -88,7 +88,10 @@ def _admit_spec(
     old, service_id = (current.spec, current.id) if current else (ServiceSpec(), "")
     visible = view_for_caller(view, identity, referenced_object_ids(old))
 
-    preview = find_preview_policy(view, stack_of(spec), identity, referenced_object_ids(old))
+    known_ids = referenced_object_ids(old)
+    if current and current.previous_spec:  # so that a refused rollback can name its objects
+        known_ids |= referenced_object_ids(current.previous_spec)
+    preview = find_preview_policy(view, stack_of(spec), identity, known_ids)
     if preview:
         check_stack_access(preview.stack, identity)
         identity = preview.identity

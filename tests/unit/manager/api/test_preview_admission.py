@@ -110,6 +110,8 @@ async def test_only_listed_objects_are_usable(manager: Api, user: Json) -> None:
     await manager.post(PREVIEW_PATH, request_for(web=JOB), user)
     await change_group(manager, Networks=[])
     assert (await manager.expect_error("POST", f"{PREVIEW_PATH}/rollback", {}, user, to="1"))[0] == 403
+    plan = f"/shoal/v1/cluster/services/{WEB}/plan"
+    assert "network shop_front" in (await manager.expect_error("POST", plan, {}, user, rollback="previous"))[1]
 
 
 @pytest.mark.parametrize("served", [f"{HOST}/api", "*.preview.internal"])
