@@ -30,6 +30,7 @@ OTHER_KINDS = {
     "certificate",
     "cluster",
     "file",
+    "group",
     "ingress",
     "local",
     "node",
