@@ -205,7 +205,8 @@ class PreviewSteps:
     def do_preview_close_during_build(self, number: str, who: str) -> None:
         self._ensure_group()
         self._disturbance = Disturbance(DURING_BUILD, lambda: self.do_preview_rm(number, who))
-        self.do_preview_up(number, who, "build")
+        result = self._compose(number, who, "build", "up", "--wait")
+        require(result.code and not self._find_site(number), "closed-preview-is-not-deployed", result.output)
 
     def _compose(self, number: str, who: str, variant: str, *arguments: str) -> Result:
         options = ("-p", preview_name(number), "-f", "compose.yaml", "-f", "preview.yaml")

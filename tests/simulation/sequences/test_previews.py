@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from common.model import StackVariables
+from common.model import Preview, StackVariables
 from manager.stacks.variables import _read_own_set, read_inherited_variables
 from manager.store.base import DeleteObject
 from tests.simulation.sequences.preview_project import CONFLICTS
@@ -21,6 +21,7 @@ SEQUENCES = {
     "direct updates": f"up; preview-group avoids node1; {UP}; "
     + "; ".join(f"preview-update 1 admin {change}" for change in UPDATES),
     "production's tags and volume": "edit build yes; up; down; preview-up 1 admin tag; preview-down 1 admin volume; up",
+    "expiry during production's deploy": f"up; preview-group expire 60; {UP}; wait 30; recreate; recreate",
     "builds without a deploy": "preview-up 1 token failed-build; preview-close-during-build 2 token; preview-expire",
     "reopening without the volume's node": f"{UP}; "
     + "; ".join(f"partition {node} 25 preview-reopen 1 token" for node in range(3)),
@@ -32,9 +33,9 @@ INJECTED_BUGS = {  # by invariant: a sequence, a function and its replacement
         lambda *_: (),
     ),
     "preview-changes-only-its-own": (
-        f"up; {UP}; preview-down 1 admin volume",
-        "manager.stacks.teardown.select_deleted_volumes",
-        lambda view, stack, candidates, kept, scope: scope.volumes,
+        "preview-variable 11 token; preview-rm 1 token",
+        "manager.api.previews.find_preview",
+        lambda view, name: next(each for each in view.all(Preview) if each.spec.name.startswith(name)),
     ),
     "preview-gets-only-its-variables": (
         f"variable set production; {UP}",
