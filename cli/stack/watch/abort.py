@@ -55,8 +55,10 @@ def stop_after_exit(client: DaemonClient, plan: Plan, attachment: Attachment, op
 
 
 def _wait_for_exit(monitor: DeploymentMonitor, attachment: Attachment, options: UpOptions) -> _ServiceExit:
+    """A dependency of the named services, such as a migration, ends the command only if it fails."""
     awaited = options.exit_code_from
-    watched = [awaited] if awaited else [name for name in attachment.awaited if not is_pre_start_job(name)]
+    requested = options.names or attachment.awaited
+    watched = [awaited] if awaited else [name for name in requested if not is_pre_start_job(name)]
     for states in monitor.watch_health():
         if states.keys().isdisjoint(watched):
             break
@@ -66,7 +68,7 @@ def _wait_for_exit(monitor: DeploymentMonitor, attachment: Attachment, options: 
         failed = [name for name in ended if states[name].failure_reason]
         if options.abort_on_container_failure:
             failed += filter(monitor.find_rolled_back_task, states)
-            is_finished = all(name in ended for name in attachment.awaited if name in states)
+            is_finished = all(name in ended for name in requested if name in states)
             decisive = failed or (exited if is_finished else [])
         else:
             decisive = exited or failed
