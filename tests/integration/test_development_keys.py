@@ -158,9 +158,10 @@ def test_docker_start_undoes_docker_stop(shoald: Daemon, laptop: Laptop) -> None
     laptop.run("shop", "up", "-d")
     shoald.docker("exec", "shop-db-1", "touch", "/data/kept")
 
-    shoald.docker("stop", "shop-db-1")
-    shoald.docker("start", "shop-db-1")
-    assert shoald.docker("exec", "shop-db-1", "ls", "/data").strip() == "kept"
+    for command in ("start", "restart"):
+        shoald.docker("stop", "shop-db-1")
+        shoald.docker(command, "shop-db-1")
+        assert shoald.docker("exec", "shop-db-1", "ls", "/data").strip() == "kept"
 
     shoald.docker("stop", "web", "shop-db-1")
     until(lambda: shoald.call_api("/services/shop_db").get("Stopped"), "docker stop has stopped the service")

@@ -120,10 +120,15 @@ class _ContainerEndpoints:
         if request.query.get("checkpoint"):
             raise Unsupported("checkpoints are not supported: start the container without one")
         ref = _container_ref(request)
+        has_started = await self._start_finished_task(ref) or await self._containers.start(ref)
+        return empty_response(204 if has_started else 304)
+
+    async def _start_finished_task(self, ref: str) -> bool:
+        """On a development node, replace a stopped task's container. Return False for any other container."""
         if self._settings.dev and (finished := await self._tasks.find(ref)):
             await self._tasks.start(finished)
-            return empty_response()
-        return empty_response(204 if await self._containers.start(ref) else 304)
+            return True
+        return False
 
     async def stop(self, request: web.Request) -> web.Response:
         stopped = await self._containers.stop(
@@ -132,9 +137,10 @@ class _ContainerEndpoints:
         return empty_response(204 if stopped else 304)
 
     async def restart(self, request: web.Request) -> web.Response:
-        await self._containers.restart(
-            _container_ref(request), self._stop_hook, query_int(request, "t"), request.query.get("signal", "")
-        )
+        ref = _container_ref(request)
+        if not await self._start_finished_task(ref):
+            signal = request.query.get("signal", "")
+            await self._containers.restart(ref, self._stop_hook, query_int(request, "t"), signal)
         return empty_response()
 
     async def kill(self, request: web.Request) -> web.Response:
