@@ -319,9 +319,7 @@ DIFFERENCES = (
         "compose-commands.md",
         "An anonymous volume never inherits a named volume or bind mount that it replaces.",
     ),
-    Difference(
-        unchanged_service_is_not_renewed, ("visible data",), "compose-commands.md", "`-V` skips unchanged services"
-    ),
+    Difference(unchanged_service_is_not_renewed, ("visible data",), "development.md", "It skips unchanged services."),
     Difference(
         run_keeps_data_of_dependency, ("visible data",), "stack-services.md", "Anonymous volumes survive updates"
     ),

@@ -50,6 +50,7 @@ DEPLOYS = {
     "up -d --always-recreate-deps {service}": 2,
 }
 DEVELOPMENT_DEPLOYS = {"up -d -V {service}": 3}
+HALTS = {"halt {service}": 3, "halt {service} start": 2, "halt {service} restart": 1}
 OTHER_COMMANDS = {
     "down": 2,
     "down -v": 4,
@@ -106,8 +107,8 @@ class StepGenerator:
         self._add_edit(self._edits)
         if self._happens(0.7):
             self._add_deploy()
-        if self._is_for_development and self._happens(0.2):
-            self.steps.append(self._choose({"halt {service}": 1}))
+        if self._is_for_development and self._happens(0.3):
+            self.steps.append(self._choose(HALTS))
         while self._happens(0.5):
             self._add_command(OTHER_COMMANDS)
         if self._happens(0.3):

@@ -126,12 +126,21 @@ class SequenceRunner:
                 (directory / name).parent.mkdir(parents=True, exist_ok=True)
                 (directory / name).write_text(content)
 
-    def do_halt(self, service: str) -> None:
-        """Run `docker stop` on the service's containers."""
+    def do_halt(self, service: str, undo: str = "") -> None:
+        """Run `docker stop` on the service's containers, and then the command `undo`: start or restart."""
         self._counts["step: halt"] += 1
-        for target in self._targets:
-            target.stop_containers(f"{self._projects[0].name}_{service}")
+        name = f"{self._projects[0].name}_{service}"
+        stopped = {target: target.stop_containers(name) for target in self._targets}
         time.sleep(RESTART_WINDOW)
+
+        # Unlike Docker, a node would wait for a stopped dependency.
+        if undo and all(stopped.values()) and all(node.now.runs_dependencies(name) for node in self._nodes.values()):
+            self._counts[f"step: docker {undo}"] += 1
+            for target, ids in stopped.items():
+                result = target.engine.docker_result(undo, *ids)
+                if result.returncode and target is self._docker:
+                    raise BrokenOracleError("Docker cannot start a stopped container")
+                self._log(f"  {target.name:11}| exit code {result.returncode} {result.stderr.strip()}")
 
     def do_write(self) -> None:
         """Write a new token to each data mount of each service's first container."""
@@ -153,6 +162,8 @@ class SequenceRunner:
         for cause, pattern in ORACLE_FAILURES.items():
             if expected.code and re.search(pattern, expected.output):
                 raise BrokenOracleError(cause)
+        if "--remove-orphans" in command.flags and expected.code and "has active endpoints" in expected.output:
+            raise BrokenOracleError("Compose removed a network before its orphans")
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
         if "-v" in command.flags:

@@ -52,6 +52,9 @@ class Observation:
     def is_pinned(self, service: str) -> bool:
         return "@" in self.images.get(service, "")
 
+    def runs_dependencies(self, service: str) -> bool:
+        return self.dependencies[service] <= self.running.keys()
+
     def list_roots(self, service: str) -> set[Path]:
         return {container.root for container in self.running.get(service, ())}
 
@@ -115,10 +118,13 @@ class Target:
         if not self._list("/networks", name):
             self.engine.call_api("/networks/create", "POST", body={"Name": name})
 
-    def stop_containers(self, service: str) -> None:
-        for container in self._list("/containers/json", service.partition("_")[0]):
-            if _service_name(container) == service:
-                self.engine.docker("stop", container["Id"])
+    def stop_containers(self, service: str) -> list[str]:
+        """Return the IDs of those that were running."""
+        running = self._list("/containers/json", service.partition("_")[0])
+        ids = [container["Id"] for container in running if _service_name(container) == service]
+        for id in ids:
+            self.engine.docker("stop", id)
+        return ids
 
     def observe(self, prefix: str) -> Observation | None:
         """Return the current state, or None if a container exited while it was read."""

@@ -18,6 +18,10 @@ from tests.harness.plugins import PLUGINS
 
 SEEDS = (3, 5, 7)
 LENGTH = 20
+DEVELOPMENT_SEQUENCE = (  # odd seeds have no such steps
+    "edit share web db network_mode; edit bridge db; edit restart web unless-stopped; compose up -d; write; "
+    "halt web start; halt web; edit share web db volumes_from; compose up -d; halt db restart"
+)
 SWARM_SEED = 4
 SWARM_LENGTH = 14
 
@@ -30,6 +34,7 @@ def test_accepted_difference_is_in_the_manual(name: str) -> None:
 
 def test_sequences_match_compose_on_docker() -> None:
     sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
+    sequences.append(split_steps(DEVELOPMENT_SEQUENCE))
     with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
         outcomes = list(pool.map(partial(run_steps, targets), sequences))
 
