@@ -140,8 +140,13 @@ class PreviewChecks:
             self._check_template(stack, spec.task_template, [self.group])
         if _count_tasks(service) > _count_tasks(before):
             services = (each for each in self._world.view.all(Service) if preview_in(each.spec.name) == stack)
-            total = sum(map(_count_tasks, services))
+            total = sum(_count_tasks(each) for each in services if not self._is_finished_command(each))
             require(total <= self.group.tasks, "preview-tasks-are-bounded", f"{stack} has {total}")
+
+    def _is_finished_command(self, service: Service) -> bool:
+        tasks = self._world.view.find(Task, "service", service.id)
+        has_exited = bool(tasks) and all(task.status.state.terminal for task in tasks)
+        return has_exited and "-run-" in service.spec.name
 
     def _check_assignment(self, stack: str, task: Task) -> None:
         subject = self._describe(task)

@@ -22,6 +22,8 @@ SEQUENCES = {
     + "; ".join(f"preview-update 1 admin {change}" for change in UPDATES),
     "production's tags and volume": "edit build yes; up; down; preview-up 1 admin tag; preview-down 1 admin volume; up",
     "expiry during production's deploy": f"up; preview-group expire 60; {UP}; wait 30; recreate; recreate",
+    "commands at the task limit": f"edit migrate migrate; preview-group tasks 4; {UP}"
+    + "; preview-run 1 token plain" * 2,
     "builds without a deploy": "preview-up 1 token failed-build; preview-close-during-build 2 token; preview-expire",
     "reopening without the volume's node": f"{UP}; "
     + "; ".join(f"partition {node} 25 preview-reopen 1 token" for node in range(3)),
