@@ -6,7 +6,7 @@ import { pageUrl, currentLocation, replaceUrl } from "./router";
 import { storeToken } from "./token";
 
 export interface Session {
-  user: { name: string; role: string; stacks: string[]; allowed?: string[] } | null;
+  user: { name: string; role: string; stacks: string[]; previewGroups?: string[]; allowed?: string[] } | null;
   server: string;
   version: string;
   host?: string; // the daemon's hostname under `shoal dashboard`, which serves the page from another address
@@ -30,7 +30,15 @@ effect(() => {
  */
 export function canManage(stack = ""): boolean {
   const user = session.value?.user;
-  return !user || user.role === "admin" || (user.role === "deploy" && user.stacks.includes(stack));
+  if (!user || user.role === "admin") return true;
+  const group = /^(.+)-[0-9]+$/.exec(stack)?.[1] ?? "";
+  return user.role === "deploy" && (user.stacks.includes(stack) || !!user.previewGroups?.includes(group));
+}
+
+/** Returns the stacks in which a deploy user can create objects. A preview group is not a stack. */
+export function grantedStacks(): string[] {
+  const user = session.value?.user;
+  return user?.stacks.filter((name) => !user.previewGroups?.includes(name)) ?? [];
 }
 
 /** Returns whether the user's role allows an API route, such as `POST /volumes/create`. */

@@ -12,6 +12,7 @@ export interface Finding {
   SubjectType: SubjectType;
   Stack: string;
   InProgress: boolean; // part of every deploy, such as a service that is starting
+  isPreview?: boolean; // a preview's findings do not affect the cluster's status
 }
 
 type AddedField = "SubjectType" | "Stack" | "InProgress"; // managers up to 0.3.0 omit these
@@ -20,16 +21,19 @@ type ReportedFinding = Omit<Finding, AddedField> & Partial<Pick<Finding, AddedFi
 export interface StatusResponse {
   Problems: ReportedFinding[];
   Services: { Name: string; Stack: string; State: string }[];
+  Previews?: { Problems: Finding[] };
 }
 
-export function parseFindings({ Problems, Services }: StatusResponse): Finding[] {
+export function parseFindings({ Problems, Services, Previews }: StatusResponse): Finding[] {
   const services = new Map(Services.map((service) => [service.Name, service]));
-  return Problems.map((finding) => {
+  const production = Problems.map((finding) => {
     const SubjectType = inferSubjectType(finding, services.has(finding.Subject));
     const service = SubjectType === "service" ? services.get(finding.Subject) : undefined;
     const Stack = SubjectType === "stack" ? finding.Subject : (service?.Stack ?? "");
     return { SubjectType, Stack, InProgress: service?.State === "starting", ...finding };
   });
+  const previews = (Previews?.Problems ?? []).map((finding) => ({ ...finding, isPreview: true }));
+  return [...production, ...previews];
 }
 
 function inferSubjectType({ Check, Subject }: ReportedFinding, isServiceName: boolean): SubjectType {

@@ -8,7 +8,7 @@ import { Status } from "../ui/status";
 import { SuggestedFix } from "../ui/suggested-fix";
 import { type Finding, findingTone } from "./finding";
 import "./findings.css";
-import { findings } from "./store";
+import { clusterFindings, findings } from "./store";
 
 const COLLAPSED_COUNT = 5; // findings shown until the user expands the list
 
@@ -21,10 +21,11 @@ function subjectUrl({ SubjectType, Subject }: Finding): string | undefined {
   return subject && pageUrl(page, subject.id);
 }
 
-/** Lists all findings, or those of one stack, with links to their subjects. */
+/** Lists the cluster's findings, or those of one stack, with links to their subjects. */
 export function FindingList({ stack }: { stack?: string }) {
   const [isExpanded, setExpanded] = useState(false);
-  const list = (findings.value ?? []).filter((finding) => stack === undefined || finding.Stack === stack);
+  const list =
+    stack === undefined ? clusterFindings.value : (findings.value ?? []).filter(({ Stack }) => Stack === stack);
   if (!list.length) return null;
   return (
     <div class="findings">

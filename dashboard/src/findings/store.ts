@@ -1,6 +1,7 @@
 /** Keeps the findings current. They are polled, because time and DNS records change them without any event. */
 import { computed, signal } from "@preact/signals";
 import { getJson } from "../api";
+import { fetchPreviews, setPreviews } from "../previews/store";
 import { groupBy } from "../state";
 import { type Finding, type StatusResponse, type SubjectType, parseFindings } from "./finding";
 
@@ -11,6 +12,9 @@ const REQUEST_TIMEOUT_MS = 30_000;
 
 /** The findings, errors first. It is null until they have been loaded. */
 export const findings = signal<readonly Finding[] | null>(null);
+
+/** The findings that determine the cluster's status. */
+export const clusterFindings = computed(() => (findings.value ?? []).filter(({ isPreview }) => !isPreview));
 
 /** Why the last request failed, in which case `findings` is stale. */
 export const findingsError = signal("");
@@ -27,6 +31,15 @@ export function invalidateFindings(): void {
   dueAt = 0;
 }
 
+async function loadPreviews(status: StatusResponse, stop: AbortSignal): Promise<void> {
+  try {
+    const loaded = status.Previews ? await fetchPreviews(AbortSignal.timeout(POLL_INTERVAL_MS)) : [];
+    if (!stop.aborted) setPreviews(loaded);
+  } catch {
+    // The last list stays until the next poll. The findings already report an unavailable store.
+  }
+}
+
 async function loadFindings(stop: AbortSignal): Promise<void> {
   try {
     const status = await getJson<StatusResponse>("/shoal/v1/cluster/status", AbortSignal.timeout(REQUEST_TIMEOUT_MS));
@@ -34,6 +47,7 @@ async function loadFindings(stop: AbortSignal): Promise<void> {
     const loaded = parseFindings(status);
     if (JSON.stringify(loaded) !== JSON.stringify(findings.value)) findings.value = loaded;
     findingsError.value = "";
+    await loadPreviews(status, stop);
   } catch (error) {
     if (!stop.aborted) findingsError.value = error instanceof Error ? error.message : String(error);
   }
@@ -42,6 +56,7 @@ async function loadFindings(stop: AbortSignal): Promise<void> {
 /** Polls the findings while the page is visible, until `stop` aborts. */
 export async function watchFindings(stop: AbortSignal): Promise<void> {
   stop.addEventListener("abort", () => (findings.value = null)); // the next user may see other stacks
+  stop.addEventListener("abort", () => setPreviews([]));
   invalidateFindings();
   while (!stop.aborted) {
     const startedAt = performance.now();

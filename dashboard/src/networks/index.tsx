@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { sendJson } from "../api";
-import { canManage, session } from "../session";
+import { canManage, grantedStacks, session } from "../session";
 import { type Resource, ResourceList } from "../resources";
 import { STACK_LABEL } from "../resources/consumers";
 import { Dialog } from "../ui/dialog";
@@ -77,7 +77,7 @@ function CreateNetworkDialog({ onClose }: { onClose: () => void }) {
       Internal: flags["Internal"],
       ...(subnet && { IPAM: { Config: [{ Subnet: subnet }] } }),
       ...(overlay && flags["encrypted"] && { Options: { encrypted: "" } }),
-      ...(user?.role === "deploy" && { Labels: { [STACK_LABEL]: user.stacks[0] } }),
+      ...(user?.role === "deploy" && { Labels: { [STACK_LABEL]: grantedStacks()[0] } }),
     });
     toast(`Created ${name}.`);
     onClose();

@@ -1,10 +1,10 @@
 import { computed } from "@preact/signals";
 import { findingTone } from "../findings/finding";
 import { FindingList } from "../findings/list";
-import { findings, findingsError } from "../findings/store";
-import { connection, healthByService, nodes, currentTasksByService, services, stacks } from "../live";
+import { clusterFindings, findings, findingsError } from "../findings/store";
+import { connection, healthByService, nodes, currentTasksByService, services } from "../live";
 import { type PageProps, pageUrl } from "../router";
-import { StackTable } from "../stacks/list";
+import { StackTable, productionStacks } from "../stacks/list";
 import { EmptyState } from "../ui/empty-state";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
@@ -24,10 +24,10 @@ const nodeCards = computed(() => groupTasksByNode(nodes.value, services.value, c
 function summarizeFindings(): [Tone, string] {
   if (findingsError.value) return ["warn", "The status is unknown"];
   if (!findings.value) return ["busy", "Checking for problems"];
-  const problems = findings.value.filter(({ InProgress }) => !InProgress);
+  const problems = clusterFindings.value.filter(({ InProgress }) => !InProgress);
   if (problems[0])
     return [findingTone(problems[0]), `${formatCount(problems.length, "problem needs", "problems need")} attention`];
-  return findings.value.length ? ["busy", "Not ready yet"] : ["good", "Cluster is healthy"];
+  return clusterFindings.value.length ? ["busy", "Not ready yet"] : ["good", "Cluster is healthy"];
 }
 
 function ProblemList() {
@@ -77,7 +77,9 @@ function StacksAndDeploys() {
       <section aria-label="Stacks">
         <div class="section-header">
           <h2>Stacks</h2>
-          {stacks.value.size > MAX_STACKS && <a href={pageUrl("stacks")}>Show all {stacks.value.size}</a>}
+          {productionStacks.value.length > MAX_STACKS && (
+            <a href={pageUrl("stacks")}>Show all {productionStacks.value.length}</a>
+          )}
         </div>
         <StackTable limit={MAX_STACKS} />
       </section>
@@ -102,10 +104,12 @@ export default function Overview(_: PageProps) {
       <ConvergingServices />
       <div
         class={
-          stacks.value.size && cards.length <= MAX_NODES_BESIDE_DEPLOYS ? "overview-grid few-nodes" : "overview-grid"
+          productionStacks.value.length && cards.length <= MAX_NODES_BESIDE_DEPLOYS
+            ? "overview-grid few-nodes"
+            : "overview-grid"
         }
       >
-        {stacks.value.size > 0 && <StacksAndDeploys />}
+        {productionStacks.value.length > 0 && <StacksAndDeploys />}
         <section class="overview-cluster" aria-label="Nodes with their tasks">
           <div class="section-header">
             <h2>Nodes</h2>

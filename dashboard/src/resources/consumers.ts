@@ -5,7 +5,7 @@ import type { Consumer } from "../ui/consumer-list";
 /** A service or stack that needs a resource, as `referencesPath` lists it. */
 export interface Reference {
   Resource: string;
-  Kind: "service" | "stack";
+  Kind: "service" | "stack" | "preview group";
   ID: string;
   Name: string;
   Reason: "spec" | "running" | "scale-up" | "rollback";
@@ -14,6 +14,7 @@ export interface Reference {
 export const referencesPath = (kind: string): string => `/shoal/v1/cluster/references?kind=${kind}`;
 
 export function referenceConsumer({ Kind, ID, Name, Reason }: Reference): Consumer {
+  if (Kind === "preview group") return { name: `previews of ${Name}`, href: pageUrl("stacks") };
   const isIdle = Reason === "rollback" || Reason === "scale-up";
   const href = Kind === "service" ? pageUrl("services", ID) : pageUrl("stacks", Name);
   return { name: isIdle ? `${Name} (for ${Reason})` : Name, href, isIdle };

@@ -4,7 +4,7 @@
 import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { labelsCodec } from "../services/codecs";
-import { canManage, session } from "../session";
+import { canManage, grantedStacks, session } from "../session";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { useFetch } from "../ui/data-hooks";
@@ -91,7 +91,7 @@ function CreateFileDialog({ kind, singular, onClose }: { kind: string; singular:
   const [file, setFile] = useState<globalThis.File | null>(null);
   const [labelText, setLabelText] = useState("");
   const user = session.value?.user;
-  const [stack, setStack] = useState(user?.role === "deploy" ? (user.stacks[0] ?? "") : "");
+  const [stack, setStack] = useState(user?.role === "deploy" ? (grantedStacks()[0] ?? "") : "");
   const submit = async (): Promise<void> => {
     const bytes = file ? new Uint8Array(await file.arrayBuffer()) : new TextEncoder().encode(text);
     const Labels = { ...labelsCodec.parse(labelText, undefined), ...(stack && { [STACK_LABEL]: stack }) };
@@ -110,7 +110,7 @@ function CreateFileDialog({ kind, singular, onClose }: { kind: string; singular:
           <label>
             Stack
             <select value={stack} onChange={(event) => setStack(event.currentTarget.value)}>
-              {user.stacks.map((name) => (
+              {grantedStacks().map((name) => (
                 <option key={name}>{name}</option>
               ))}
             </select>

@@ -1,6 +1,7 @@
 import { sendJson } from "../api";
 import { FindingList } from "../findings/list";
 import { services } from "../live";
+import { findPreview } from "../previews/store";
 import { resolveLogTarget } from "../logs";
 import { LogPanel } from "../logs/panel";
 import { navigate, pageUrl } from "../router";
@@ -23,11 +24,17 @@ import { Commit } from "./commit";
 import { Deploys } from "./deploys";
 import { type ServingRevision, type StackDetails, stackPath, useStackDetails } from "./history";
 import { summarizeStack } from "./list";
+import { removePreview } from "./previews";
 import { StackStorage } from "./storage";
 
 const TABS = { status: "Status", deploys: "Deploys", variables: "Variables", logs: "Logs", storage: "Storage" };
 
 async function remove(name: string, serviceCount: number): Promise<void> {
+  const preview = findPreview(name);
+  if (preview) {
+    if (await removePreview(preview)) navigate(pageUrl("stacks"));
+    return;
+  }
   const text = `This removes ${formatCount(serviceCount, "service")} and the stack's networks, secrets and configs that nothing else uses. Volumes are kept.`;
   if (!(await askConfirmation({ title: `Remove stack ${name}?`, text, action: "Remove", danger: true }))) return;
   if (await runWithToast(() => sendJson("DELETE", stackPath(name)), `Removed ${name}.`)) navigate(pageUrl("stacks"));

@@ -7,7 +7,8 @@ import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { formatCount } from "../ui/units";
 import { StackDetail } from "./detail";
-import { StackTable } from "./list";
+import { StackTable, productionStacks } from "./list";
+import { PreviewSection } from "./previews";
 
 export default function Stacks({ segments: [name, tab] }: PageProps) {
   if (connection.value.state === "waiting") return <LoadingPage title="Stacks" />;
@@ -15,7 +16,7 @@ export default function Stacks({ segments: [name, tab] }: PageProps) {
   if (stack) return <StackDetail key={stack.name} stack={stack} tab={tab || "status"} />;
   return (
     <>
-      <PageHeader title="Stacks" note={<span class="hint">{formatCount(stacks.value.size, "stack")}</span>}>
+      <PageHeader title="Stacks" note={<span class="hint">{formatCount(productionStacks.value.length, "stack")}</span>}>
         <SearchField label="Search stacks" />
         {canCall("POST /dashboard/project") && (
           <a class="button primary" href={pageUrl("deploy")}>
@@ -24,11 +25,12 @@ export default function Stacks({ segments: [name, tab] }: PageProps) {
         )}
       </PageHeader>
       {name !== undefined && <EmptyState title="Stack not found" />}
-      {stacks.value.size ? (
+      {productionStacks.value.length ? (
         <StackTable search={searchText()} />
       ) : (
         <EmptyState title="No stacks yet">Deploy a compose file to create a stack.</EmptyState>
       )}
+      <PreviewSection search={searchText()} />
     </>
   );
 }

@@ -1,7 +1,9 @@
+import { computed } from "@preact/signals";
 import { findingTone } from "../findings/finding";
 import { findings } from "../findings/store";
 import { isInMaintenance } from "../health";
 import { healthByService, services, stacks } from "../live";
+import { findPreview } from "../previews/store";
 import { pageUrl } from "../router";
 import { ServiceEndpoints } from "../services/endpoints";
 import { type Service, type Stack, groupBy } from "../state";
@@ -11,6 +13,9 @@ import { Status, type Tone } from "../ui/status";
 import { type Column, Table } from "../ui/table";
 import { RelativeTime } from "../ui/time";
 import "./stacks.css";
+
+/** The stacks that are not previews, which have their own table. */
+export const productionStacks = computed(() => [...stacks.value.values()].filter(({ name }) => !findPreview(name)));
 
 interface StackRow extends Stack {
   members: readonly Service[];
@@ -77,7 +82,7 @@ interface Props {
 /** Renders a table of stacks, unhealthy ones first. */
 export function StackTable({ search = "", limit }: Props) {
   const members = groupBy(services.value.values(), (service) => service.stack);
-  const rows = [...stacks.value.values()]
+  const rows = productionStacks.value
     .filter(({ name, by }) => matchesSearch(search, name, by))
     .map((stack) => summarizeStack(stack, members.get(stack.name) ?? []))
     .sort((a, b) => TONE_RANK[a.tone] - TONE_RANK[b.tone] || compareNames(a.name, b.name));

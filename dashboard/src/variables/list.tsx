@@ -50,6 +50,7 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
           <span class="hint">
             <RelativeTime at={Date.parse(At) / 1000} />
             {By && ` by ${By}`}
+            {variable.InheritedFrom && `, from group ${variable.InheritedFrom}`}
           </span>
         </p>
         <pre class="stacks-text">{value ?? MASK}</pre>
@@ -62,9 +63,11 @@ function VariableItem({ stack, variable, keyToUnset, onEdit, onRemoved }: ItemPr
           <button class="small" aria-label={`Change ${label}`} onClick={onEdit}>
             Change
           </button>
-          <button class="small destructive" aria-label={`Remove ${label}`} onClick={() => void remove()}>
-            Remove
-          </button>
+          {!variable.InheritedFrom && (
+            <button class="small destructive" aria-label={`Remove ${label}`} onClick={() => void remove()}>
+              Remove
+            </button>
+          )}
         </span>
       )}
     </li>

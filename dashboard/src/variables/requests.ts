@@ -11,6 +11,8 @@ export interface Variable {
   By: string;
   At: string;
   Unapplied?: boolean;
+  /** The preview group that defines it. A preview can override it, but not remove it. */
+  InheritedFrom?: string;
 }
 
 export const variablesPath = (stack: string): string => `${stackPath(stack)}/variables`;

@@ -1,0 +1,25 @@
+/** Holds the preview environments. They are polled with the findings, and only if the cluster has a preview group. */
+import { signal } from "@preact/signals";
+import { getJson } from "../api";
+
+export const PREVIEWS_PATH = "/shoal/v1/cluster/previews";
+
+export interface Preview {
+  ID: string;
+  Name: string;
+  Group: string;
+  URLs: string[];
+  Commit: string;
+  ExpiresAt: string;
+  IsRemoving: boolean;
+}
+
+export const previews = signal<readonly Preview[]>([]);
+
+export const findPreview = (stack: string): Preview | undefined => previews.value.find(({ Name }) => Name === stack);
+
+export const fetchPreviews = (timeout: AbortSignal): Promise<Preview[]> => getJson<Preview[]>(PREVIEWS_PATH, timeout);
+
+export function setPreviews(loaded: readonly Preview[]): void {
+  if (JSON.stringify(loaded) !== JSON.stringify(previews.value)) previews.value = loaded;
+}
