@@ -5,6 +5,7 @@ The data of secrets and configs is sent separately and is never part of the proj
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from copy import copy
 from typing import Any, NamedTuple
@@ -22,6 +23,8 @@ from common.composefile.load import MergedComposeFiles
 from common.notation.policies import inline_seccomp_profiles
 
 Entry = dict[str, Any]
+
+_BARE_IMAGE_ID = re.compile(r"[a-f0-9]{64}")  # never a valid repository name
 
 
 class LocalNode(NamedTuple):
@@ -99,6 +102,8 @@ def _needed_files(compose: MergedComposeFiles) -> dict[str, dict[str, Entry]]:
 def _normalize_service(name: str, compose: MergedComposeFiles, node: LocalNode | None) -> Entry:
     where = f"services.{name}"
     service = _normalize_commands(_normalize_base(name, compose, node), compose, where)
+    if _BARE_IMAGE_ID.fullmatch(str(service.get("image"))):
+        service["image"] = f"sha256:{service['image']}"
     return apply_compose_mode(service, compose, where) if compose.compose_mode else service
 
 

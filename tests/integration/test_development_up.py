@@ -105,6 +105,13 @@ def test_abort_on_failure_ignores_a_success_and_prints_the_last_burst(laptop: La
     assert "abort/db" not in laptop.running()
 
 
+def test_service_runs_an_image_by_its_bare_id(laptop: Laptop) -> None:
+    image_id = laptop.engine.docker("inspect", "-f", "{{.Id}}", "busybox").strip().removeprefix("sha256:")
+    laptop.check_out("identified", {"job": service("echo found", image=image_id)})
+    assert laptop.run("identified", "up", "--no-log-prefix").strip() == "found"
+    assert laptop.run("identified", "run", "job").strip() == "found"
+
+
 def test_attached_up_fails_with_the_migration_of_its_service(laptop: Laptop) -> None:
     web = service("sleep 999", depends_on={"migrate": {"condition": "service_completed_successfully"}})
     laptop.check_out("migration", {"web": web, "migrate": service("echo no such table; exit 1")})
