@@ -36,6 +36,11 @@ def test_push_publishes_the_latest_build_and_keeps_the_tags_of_a_server(flags: t
 
         with docker_registry(shoald, 5999):
             server.run("shop", "push")
+            events = shoald.docker(
+                "events", "--since=1h", "--until=-1s", "--format={{.Action}} {{.Actor.Attributes.name}}"
+            )
+            assert f"push {IMAGE}:latest" in events
+            assert f"tag {IMAGE}:latest" not in events, "a killed client would leave the tag behind"
             assert read_published_version(IMAGE) == "1"
 
             server.write("shop/Dockerfile", "FROM busybox\nLABEL version=2\n")
@@ -45,7 +50,10 @@ def test_push_publishes_the_latest_build_and_keeps_the_tags_of_a_server(flags: t
 
             server.write("shop/Dockerfile", "FROM busybox\nLABEL version=3\n")
             shoald.shoal("build", "-t", IMAGE, str(tmp_path / "shop")).check_returncode()
-            assert not server.succeeds("shop", "push"), "the tag is newer than the service's build"
+            with server.terminal("shop", "push") as push:
+                assert f"the node's image {IMAGE} is newer" in push.communicate(timeout=60)[1]
+            assert push.returncode == 0
+            assert [read_version(IMAGE), read_published_version(IMAGE)] == ["3", "2"]
 
             server.write("shop/Dockerfile", "FROM busybox\nLABEL version=1\n")
             server.run("shop", "build", "web")

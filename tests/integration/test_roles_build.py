@@ -94,9 +94,11 @@ def test_deploy_user_builds_and_deploys_with_a_token(site: BuildNode) -> None:
     images = shoal("service", "ls", "--format", "{{.Image}}").split()
     assert sorted(images) == [f"localhost:5000/{name}:latest" for name in ("shop-child", "shop-twin", "shop/app")]
     assert shoal("exec", "shop_child", "cat", "/result") == "built\n"
+    (project / "own.yaml").write_text("services: {web: {image: 'localhost:5000/shop/app'}}")
     for command in (["push"], ["build", "--push", "web"]):
+        assert "digest:" in shoal("compose", "-f", "project/compose.yaml", "-f", "project/own.yaml", *command)
         compose = (sys.executable, "-m", "shoal", "compose", "-f", "project/compose.yaml")
-        assert "publishing images requires the admin role" in site.run("env", *variables, *compose, *command).stderr
+        assert "use a name such as localhost:5000/shop/" in site.run("env", *variables, *compose, *command).stderr
     shoal("down", "-p", "shop")
     until(lambda: not site.host.docker("ps", "-aq").strip(), "all containers are removed")
 
@@ -249,6 +251,8 @@ def test_only_own_repositories_can_be_tagged_and_pushed(site: BuildNode) -> None
     for target in ("busybox", "localhost:5000/blog/test", "localhost:5000/shop-eu/test", "localhost:5001/shop"):
         assert "not allowed" in site.post("alice", "/images/localhost:5000/shop/test/tag", repo=target)
         assert "not allowed" in site.post("alice", f"/images/{target}/push")
+        assert "not allowed" in site.post("alice", f"/images/{target}/push", source="localhost:5000/shop/test")
+        assert "not allowed" in site.post("alice", "/images/localhost:5000/shop/copy/push", source=target)
     assert site.post("alice", "/images/localhost:5000/shop/test/tag", repo="localhost:5000/shop_new") == ""
     output = site.post("alice", "/images/localhost:5000/shop_new/push")
     assert "digest:" in output

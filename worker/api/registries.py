@@ -45,14 +45,24 @@ class _DistributionEndpoints:
     access: DeployRoleImageAccess
 
     async def push(self, request: web.Request) -> web.StreamResponse:
-        """Push one tag, or all tags of the repository if none is given."""
+        """Push one tag, or all tags of the repository if none is given.
+
+        Shoal's `source` parameter names a local image to push under that tag.
+        """
 
         reference = _parse_name_and_tag(request.match_info["name"], request.query.get("tag", ""))
         await self.access.check_image_name(str(reference))
+        source = request.query.get("source", "")
+        if source:
+            await self.access.check_image_name(source)
+            if reference.digest:
+                raise InvalidArgument(f"cannot push to the digest reference {reference}: specify a tag")
+            await self.access.check_new_name(source, str(reference))
+
         credentials = credentials_from_headers(request.headers, reference.domain)
         platform = next(iter(requested_platforms(request)), None)
         collectible = http.query_bool(request, "collectible")
-        messages = self.distribution.push(reference, credentials, platform, collectible=collectible)
+        messages = self.distribution.push(reference, credentials, platform, collectible=collectible, source=source)
         return await stream_json_messages(request, messages)
 
     async def describe(self, request: web.Request) -> web.Response:

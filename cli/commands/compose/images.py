@@ -86,11 +86,9 @@ def build(
     args = {name: value if equals else None for name, equals, value in (text.partition("=") for text in build_arg)}
     built = build_services(session, project, args, no_cache=no_cache, pull=pull, quiet=quiet, agents=dict(agents))
     if push:
-        from cli.commands.compose.push import check_push_permission, push_builds
+        from cli.commands.compose.push import push_builds
 
-        node = DeployTargetNode(session.client)
-        check_push_permission(node, project)
-        push_builds(node, project, built, quiet=quiet)
+        push_builds(DeployTargetNode(session.client), project, built, quiet=quiet)
 
 
 def build_services(
@@ -125,7 +123,7 @@ def build_services(
 
     # Later commands have no --build-arg, so they compare the settings in the file.
     record_builds(node, project, inputs.with_builds(plan_builds(project)), built)
-    if gets_compose_tags(node):
+    if gets_compose_tags(node, project):
         _keep_named_images(node, project, built)
     return built
 

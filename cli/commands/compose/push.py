@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from typing import Any
+from contextlib import contextmanager, nullcontext
 
 import click
 
-from cli.api.client import DaemonClient
-from cli.api.errors import ApiError, CliError
+from cli.api.errors import CliError
 from cli.api.urls import image_api_path
 from cli.compose.find import ComposeProject
 from cli.credentials import image_auth_headers
@@ -53,7 +51,6 @@ def push(
     project = load_current_project(session, names)
     project = project if include_deps else project._replace(only=project.options.services)
     node = DeployTargetNode(session.client)
-    check_push_permission(node, project)
     inputs = BuildInputs(project, plan_builds(project))
     records = BuildRecords(node, project, inputs, fetch_revisions(node.client, project.name))
 
@@ -64,15 +61,6 @@ def push(
     push_builds(node, project, built, quiet=quiet, ignore_failures=ignore_push_failures)
 
 
-def check_push_permission(node: DeployTargetNode, project: ComposeProject) -> None:
-    """Raise CliError for a deploy user, to whom the node would only deny an intermediate step."""
-    if node.confines_images and _list_publishable(project):
-        raise CliError(
-            "publishing images requires the admin role: push as an admin, or only run `shoal compose build`, "
-            "which stores the images in the cluster's registry"
-        )
-
-
 def _list_publishable(project: ComposeProject) -> list[str]:
     services = project.compose["services"]
     return [name for name in project.only or services if services[name].get("build") and services[name].get("image")]
@@ -81,7 +69,7 @@ def _list_publishable(project: ComposeProject) -> list[str]:
 def _find_own_build(node: DeployTargetNode, project: ComposeProject, records: BuildRecords, name: str) -> Image:
     """Raise CliError instead of returning an image that another checkout has built from other files."""
     published = built_image_name(project, name)
-    if gets_compose_tags(node) and has_local_image(node, published):
+    if gets_compose_tags(node, project) and has_local_image(node, published):
         return published, ""  # `shoal build -t` and `shoal tag` also set it
 
     target = target_image_name(node, project, name)
@@ -93,37 +81,29 @@ def _find_own_build(node: DeployTargetNode, project: ComposeProject, records: Bu
     if image is None:
         raise CliError(f"service {name} has no build of this checkout to push: run `shoal compose build --push {name}`")
     if _is_superseded(node, image, published):
-        raise CliError(
-            f"the node's image {published} is newer than your build of service {name}: publish that image with "
-            f"`shoal push {published}`, or your files with `shoal compose build --push {name}`"
+        echo(
+            f"WARNING: pushing your build of service {name}, although the node's image {published} is newer: "
+            f"to publish that image instead, run `shoal push {published}`",
+            err=True,
         )
     return image
 
 
 def _is_superseded(node: DeployTargetNode, build: Image, published: str) -> bool:
     """Return whether the node's tag names an image that was created after the build. A server does not record whose it is."""
-    tagged = _inspect_image(node.client, published)
-    if tagged is None:
+    if not has_local_image(node, published):
         return False
+    tagged = node.client.get(image_api_path(published, "json"))
     built = node.client.get(image_api_path(_ensure_local(node, build, quiet=True), "json"))
     times = (built.get("Created"), built["Metadata"]["LastTagTime"])  # a cached build keeps its creation time
     return timestamp_seconds(tagged.get("Created")) > max(map(timestamp_seconds, times))
 
 
-def _inspect_image(client: DaemonClient, name: str) -> dict[str, Any] | None:
-    try:
-        image: dict[str, Any] = client.get(image_api_path(name, "json"))
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        return None
-    return image
-
-
 def _ensure_local(node: DeployTargetNode, image: Image, *, quiet: bool) -> str:
     """Return the image's reference on the node, after pulling it if another manager has built it."""
     reference = pin_image(*image)
-    if not has_local_image(node, reference):
+    can_pull = not node.confines_images
+    if can_pull and not has_local_image(node, reference):
         pull_image(node.client, *split_image_reference(reference), quiet=quiet)
     return reference
 
@@ -137,6 +117,12 @@ def push_builds(
     ignore_failures: bool = False,
 ) -> None:
     """Push the images in `built` of the selected services that have an `image`. Raises CliError."""
+    if project.compose.preview_group:
+        echo(
+            f"WARNING: nothing was pushed: the builds of preview {project.name} stay in its own repositories", err=True
+        )
+        return
+
     publishable = _list_publishable(project)
     if not publishable:
         echo("WARNING: nothing to push: no selected service has both `build` and `image`", err=True)
@@ -149,23 +135,23 @@ def push_builds(
 
 
 def _push_as(node: DeployTargetNode, image: Image, published: str, *, quiet: bool) -> None:
+    """Leave the node's tag alone, because tasks with `pull_policy: missing` run the image that it names."""
     source = _ensure_local(node, image, quiet=quiet)
     reference = parse_reference(published).with_default_tag()
     repository, tag = split_image_reference(str(reference))
     # The node can delete its copy like any other build, but the built-in registry must keep what a user has pushed.
-    query = {"tag": tag, "collectible": reference.domain != node.registry}
+    query = {"tag": tag, "source": source, "collectible": reference.domain != node.registry}
     path = image_api_path(repository, "push")
-    with (
-        _tagged_temporarily(node.client, source, str(reference)),
-        node.client.stream("POST", path, query=query, headers=image_auth_headers(repository)) as response,
-    ):
+    tagging = nullcontext() if node.accepts_push_source else _tagged_temporarily(node, source, str(reference))
+    with tagging, node.client.stream("POST", path, query=query, headers=image_auth_headers(repository)) as response:
         print_progress_messages(response.iter_json(), quiet=quiet)
 
 
 @contextmanager
-def _tagged_temporarily(client: DaemonClient, source: str, name: str) -> Iterator[None]:
-    """Restore the node's tag afterward, because tasks with `pull_policy: missing` run the image that it names."""
-    previous = _inspect_image(client, name)
+def _tagged_temporarily(node: DeployTargetNode, source: str, name: str) -> Iterator[None]:
+    """Nodes of 0.5.0 and earlier push only their own tags."""
+    client = node.client
+    previous = client.get(image_api_path(name, "json")) if has_local_image(node, name) else None
     tag_image(client, source, name)
     try:
         yield

@@ -60,6 +60,11 @@ class DeployTargetNode:
         return bool((self._info.get("RegistryConfig") or {}).get("Confined"))
 
     @property
+    def accepts_push_source(self) -> bool:
+        """Whether the node can push an image under a name that it does not have."""
+        return bool((self._info.get("RegistryConfig") or {}).get("AcceptsPushSource"))
+
+    @property
     def is_development(self) -> bool:
         return is_development_node(self._info)
 
@@ -124,6 +129,8 @@ class DeployTargetNode:
 
         The address cannot show that: a UNIX socket may be forwarded from a server, and a VM may share this machine's files.
         """
+        if compose.preview_group:  # it cannot mount a node's directories, even for an admin
+            return False
         prefetched = (path for path in self._stamps_before_request if os.path.dirname(path) == compose.directory)
         path = next(prefetched, "") or _find_stamped_file(compose)
         if path not in self._visible_paths:

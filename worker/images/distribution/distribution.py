@@ -102,11 +102,28 @@ class RegistryOperations:
         platform: Platform | None = None,
         *,
         collectible: bool = False,
+        source: str = "",
     ) -> AsyncGenerator[ProgressMessage, None]:
         """Push one tag, or every tag of the repository if the reference has none.
 
-        Raises NotFound immediately if a tag is missing or its image does not match `platform`.
+        With `source`, push that local image under the reference instead. The node's own tag is neither read nor changed.
+        Raises NotFound immediately if an image is missing or does not match `platform`.
         """
+        tags = [reference.with_default_tag()] if source else self._select_local_tags(reference)
+        sources = {tag: source or str(tag) for tag in tags}
+
+        for tag, name in sources.items():
+            stored = self._images.find(name)
+            if platform and not matches_platform(stored, platform):
+                raise NotFound(
+                    f"image with reference {tag.familiar_reference} was found but does not provide the "
+                    f"specified platform ({platform})"
+                )
+        return stream_progress(
+            lambda progress: self._pusher.push(sources, credentials, progress, collectible=collectible)
+        )
+
+    def _select_local_tags(self, reference: ImageReference) -> list[ImageReference]:
         tags = self._images.components.catalog.repository_tags(reference.familiar_name)
         if not tags:
             raise NotFound(
@@ -117,17 +134,7 @@ class RegistryOperations:
             raise NotFound(
                 f"tag does not exist: {reference.familiar_reference}", ("image", reference.familiar_reference)
             )
-        selected = [reference] if reference.tag else tags
-        if mismatched := [
-            tag for tag in selected if platform and not matches_platform(self._images.find(str(tag)), platform)
-        ]:
-            raise NotFound(
-                f"image with reference {mismatched[0].familiar_reference} was found but does not provide the "
-                f"specified platform ({platform})"
-            )
-        return stream_progress(
-            lambda progress: self._pusher.push(selected, credentials, progress, collectible=collectible)
-        )
+        return [reference] if reference.tag else tags
 
     async def describe(self, reference: ImageReference, credentials: RegistryCredentials) -> dict[str, Any]:
         """Return the descriptor and platforms of a reference at its registry, for GET /distribution/{name}/json."""

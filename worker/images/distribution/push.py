@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -46,22 +46,22 @@ class ImagePusher:
 
     async def push(
         self,
-        references: list[ImageReference],
+        sources: Mapping[ImageReference, str],
         credentials: RegistryCredentials,
         progress: TransferProgressReporter,
         *,
         collectible: bool = False,
     ) -> None:
-        """Push local images by their tags, which must all be in one repository. Raises ShoalError.
+        """Push to each tag the local image that it maps to. All tags must be in one repository. Raises ShoalError.
 
         `collectible` means that the push is part of a deploy, so the cluster registry may delete the image later.
         """
-        name = references[0].name
-        progress.report_status(f"The push refers to repository [{name}]")
+        first = next(iter(sources))
+        progress.report_status(f"The push refers to repository [{first.name}]")
         try:
-            async with open_registry_repository(self._transport, references[0], credentials, "pull,push") as repository:
-                for reference in references:
-                    stored = self._images.find(str(reference))
+            async with open_registry_repository(self._transport, first, credentials, "pull,push") as repository:
+                for reference, source in sources.items():
+                    stored = self._images.find(source)
                     self._images.components.catalog.record_use(stored.id, collectible=collectible)
                     registry = (
                         self._cluster_registry
