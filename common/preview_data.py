@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from common.compose.names import STACK_LABEL
 from common.model import Preview, Volume, VolumeSpec
+from common.text.image_reference import ImageReference
 
 PREVIEW_ID_LABEL = "shoal.preview-id"
 
@@ -36,3 +37,8 @@ def build_removal_request(preview: Preview) -> Volume:
 def has_stack_prefix(name: str, stack: str) -> bool:
     """Return whether a service or volume is named STACK_NAME."""
     return name.lower().startswith(f"{stack.lower()}_")
+
+
+def repository_of(reference: ImageReference) -> str:
+    """Return the repository without its registry, and without the namespace that a bare name implies."""
+    return reference.path.removeprefix("library/")

@@ -15,6 +15,9 @@ If the files fail to load, so does the command.
 
 **Without files**, as from older clients, the deployed stack's named volumes and all of its anonymous ones are deleted. In both cases,
 external volumes, project paths and volumes that a remaining service needs stay.
+
+**Removing a preview** deletes every volume that its tasks created: named, anonymous, project paths, and the copies that moves left.
+They are selected by the preview's ID, never by name. The managers request this only once no other stack needs any of them.
 """
 
 from __future__ import annotations
@@ -140,3 +143,8 @@ def is_kept_for_service(volume: SlotVolume) -> bool:
 def is_deleted_with_import(import_id: str, service_id: str, reverted: ComposeImport) -> bool:
     """Return whether reverting an import deletes a volume, given the IDs of the import or service that created it."""
     return import_id == reverted.id or service_id in reverted.services.values()
+
+
+def is_deleted_with_preview(creator_id: str, removed_id: str) -> bool:
+    """Return whether removing a preview deletes a volume, given the ID of the preview that created it, or ""."""
+    return bool(creator_id) and creator_id == removed_id

@@ -31,6 +31,7 @@ from worker.agent.host_paths import HostPathReporter
 from worker.agent.metrics import SessionMetrics
 from worker.agent.naming import find_stopped_name_holder
 from worker.agent.node_health import NodeHealthMonitor
+from worker.agent.preview_removal import PreviewDataRemover
 from worker.agent.service_networks import ServiceNetworkProgrammer
 from worker.agent.shutdown import HostShutdown
 from worker.agent.standby_images import StandbyImages
@@ -82,6 +83,7 @@ from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.events import relay_cluster_events
 from worker.api.metrics import MetricsEndpoint
 from worker.api.network_attachments import NetworkAttachmentClient
+from worker.api.preview_access import PreviewAccess
 from worker.api.projects.files import ProjectFileStore
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.registry_managers import RetryingManagerClient
@@ -98,6 +100,7 @@ from worker.compose_import.host import ImportHost
 from worker.compose_import.importer import ComposeImporter
 from worker.disk.image_collector import UnusedImageCollector
 from worker.disk.pressure import DiskPressureMonitor, measure_spare_bytes
+from worker.disk.preview_images import PreviewImageRemover
 from worker.engine.container.index import ContainerIndex
 from worker.engine.containers import ContainerManager, find_user_namespace
 from worker.engine.lifecycle.execs import ExecManager
@@ -118,6 +121,7 @@ from worker.membership.authenticator import UserAuthenticator
 from worker.membership.lifecycle import SwarmLifecycle
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
+from worker.membership.references import fetch_referenced_names
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.network.doctor.capacity import find_local_address_shortages
 from worker.network.kernel import nft
@@ -213,6 +217,8 @@ class WorkerDaemon:
             networks.task_connections.find_unreachable,
         )
         self._users = UserAuthenticator(manager, membership)
+        previews = PreviewAccess(settings, manager, self._users, self._builder.previews)
+        self._image_access = DeployRoleImageAccess(settings, manager, previews, self._images.components.catalog)
         self._api_listener = ClusterApiListener(settings, membership, manager, networks.firewall_watcher.set_api_port)
 
     async def start_up(self, stack: AsyncExitStack) -> None:
@@ -292,6 +298,20 @@ class WorkerDaemon:
 
     def _create_session(self) -> ManagerSession:
         hooks = LifecycleHooks(self._events, self._containers, self._execs)
+        preview_images = PreviewImageRemover(
+            self._images,
+            self._distribution.is_cluster_registry,
+            partial(fetch_referenced_names, self._manager),
+            self._builder.remove_preview,
+        )
+        self._preview_remover = PreviewDataRemover(
+            self._volumes,
+            self._replicator,
+            self._containers.log_archive,
+            preview_images.remove,
+            self._containers.list,
+            self._connection.request_heartbeat,
+        )
         self._host = EngineTaskHost(
             self._settings,
             self._events,
@@ -305,6 +325,7 @@ class WorkerDaemon:
             self._lease,
             self._task_volumes,
             self._synced_mounts,
+            self._preview_remover,
         )
         return ManagerSession(
             self._settings,
@@ -315,6 +336,7 @@ class WorkerDaemon:
                 self._backend_filter,
                 self._registry,
                 self._volume_remover,
+                self._preview_remover,
                 self._backups,
                 self._standby_images,
                 self._accepted_images,
@@ -326,6 +348,7 @@ class WorkerDaemon:
                 self._volume_remover,
                 self._backups,
                 self._task_volumes,
+                self._preview_remover,
                 self._proxy,
                 self._standby_images,
                 self._host_paths,
@@ -383,6 +406,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("probe backends", self._backend_filter.run), name="probe backends")
             group.create_task(run_with_restarts("node health", self._node_health.run), name="node health")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
+            group.create_task(run_with_restarts("remove previews", self._preview_remover.run), name="remove previews")
             group.create_task(self._replicator.run(), name="volume replication")
             group.create_task(self._import_host.helpers.run(), name="import helpers")
             group.create_task(self._peer_server.run(self._peer_routes(tunnel.serve)), name="peer port")
@@ -477,6 +501,7 @@ class WorkerDaemon:
                 self._containers,
                 manager,
                 pool,
+                self._image_access.previews,
             ),
             *ok_to_stop.routes(manager, pool),
             *usage.ClusterUsageEndpoints(manager, pool).routes(),
@@ -484,9 +509,9 @@ class WorkerDaemon:
             restore_in_place_route(router),
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
-            *project_files.routes(files),
+            *project_files.routes(files, self._image_access.previews),
             *compose_import.routes(manager, pool),
-            *content.routes(self._builder, files, DeployRoleImageAccess(self._settings, manager)),
+            *content.routes(self._builder, files, self._image_access),
         ]
 
     def _cluster_recovery_routes(self) -> list[web.RouteDef]:
@@ -505,7 +530,7 @@ class WorkerDaemon:
         """Return the routes that both the local API and the tunnel serve."""
         settings, events, manager, membership = self._settings, self._events, self._manager, self._membership
         runtime, containers, builder, distribution = self._runtime, self._containers, self._builder, self._distribution
-        image_access = DeployRoleImageAccess(settings, manager)
+        image_access = self._image_access
         return [
             *unsupported.routes(),
             *registries.routes(distribution, manager, image_access),

@@ -20,9 +20,11 @@ class PruneCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
 class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Lists the resources to check. The response is a JSON list of the names that are still referenced.
 
-    With `ignore_pinned_tags`, a service that names a tag and a digest references only the digest.
+    With `ignore_pinned_tags`, a service that names a tag and a digest references only the digest. With `removed_preview_id`, the
+    candidates are that preview's images, and those of a newer preview with its name count as referenced.
     """
 
     kind: Literal["volume", "image"] = "volume"
     ignore_pinned_tags: bool = False
+    removed_preview_id: str = ""
     candidates: list[PruneCandidate]

@@ -206,6 +206,7 @@ def _description_json(raw: Json) -> Json:
     raw.setdefault("Engine", {})
     raw.pop("AnonymousVolumes", None)
     raw.pop("CurrentAnonymousVolumes", None)
+    raw.pop("PreviewVolumes", None)
     raw.pop("StandbyPulls", None)
     raw.pop("DockerVolumes", None)
     raw.pop("StandbyErrors", None)

@@ -12,7 +12,6 @@ from typing import Any
 
 import msgspec
 
-from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import labels_for_older_worker
 from common.model import (
     EPOCH,
@@ -20,7 +19,6 @@ from common.model import (
     Config,
     Network,
     Node,
-    Preview,
     RegistryContent,
     Secret,
     Service,
@@ -57,7 +55,7 @@ from manager.state.foreign_images import find_foreign_images
 from manager.state.holds import backend_ports, drains_connections, is_restoring_version_without_ports
 from manager.state.path_files import find_task_generations
 from manager.state.policy import must_reopen_ports
-from manager.state.previews import find_preview
+from manager.state.previews import find_preview_id
 from manager.state.slots import is_job
 from manager.state.specs import with_spec_and_networks
 from manager.state.standby import find_standby_groups
@@ -333,7 +331,7 @@ class NodeAssignments:
                 confined=service.spec.confined,
                 foreign_images=find_foreign_images(view, service, resolved.spec),
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
-                preview_id=self._preview_id(view, service),
+                preview_id=find_preview_id(view, service) if self._supports_previews else "",
             )
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
@@ -342,12 +340,6 @@ class NodeAssignments:
         if service is None and sent is not None:
             resolved = replace(resolved, preview_id=sent.preview_id)
         return resolved
-
-    def _preview_id(self, view: StoreView, service: Service) -> str:
-        if not (self._supports_previews and view.count(Preview)):
-            return ""
-        preview = find_preview(view, service.spec.labels.get(STACK_LABEL, ""))
-        return preview.id if preview else ""
 
     def _with_backend_ports(self, view: StoreView, service: Service, task: Task) -> Task:
         ports = backend_ports(service)
@@ -385,6 +377,8 @@ class NodeAssignments:
         self._ref_counts.subtract(old - new)
         for ref in old ^ new:
             self._dirty[ref[0]][ref[1]] = None
+            if not self._ref_counts[ref]:
+                del self._ref_counts[ref]
 
     def _mark_draining_endpoints(self, id: str, task: Task | None) -> None:
         """Remove a stopping task from its endpoints in the message that stops it, so that its node can drain connections first.

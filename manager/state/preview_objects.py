@@ -25,9 +25,11 @@ from common.model import (
     Stack,
     VolumePlacement,
 )
-from common.preview_data import has_stack_prefix
+from common.preview_data import has_stack_prefix, repository_of
+from common.previews import iter_preview_prefixes
 from common.specs.project_mounts import mounted_images
 from common.text.image_reference import parse_reference
+from manager.state.previews import find_preview
 from manager.state.references import (
     Reference,
     ReferenceReason,
@@ -36,7 +38,7 @@ from manager.state.references import (
     find_tag_references,
 )
 from manager.store.base import StoreView
-from manager.store.resource_keys import UNPINNED_TAG_PREFIX, ResourceKind, revision_image_names
+from manager.store.resource_keys import UNPINNED_TAG_PREFIX, ResourceKind, revision_image_names, unpinned_tag_key
 
 StoredResource = Network | Secret | Config
 _RESOURCE_KINDS: dict[type, ResourceKind] = {Network: "network", Secret: "secret", Config: "config"}
@@ -122,6 +124,24 @@ def find_manifest_references(view: StoreView, manifest: RegistryManifest) -> lis
     return references
 
 
+def is_image_name_kept(view: StoreView, name: str, removed_preview_id: str) -> bool:
+    """Return whether a node keeps an image ID, or a name in a removed preview's repositories.
+
+    If a newer preview has taken over the repositories, its own removal deletes their images.
+    """
+    if name.removeprefix("sha256:").isalnum():
+        return bool(find_references(view, "image", name))
+
+    reference = parse_reference(name)
+    repository = repository_of(reference)
+    owners = (find_preview(view, prefix.stack) for prefix in iter_preview_prefixes(repository))
+    if any(owner and owner.id != removed_preview_id for owner in owners):
+        return True
+    if reference.digest:
+        return bool(_find_digest_references(view, repository, reference.digest))
+    return bool(find_tag_references(view, unpinned_tag_key(name)))
+
+
 def _find_digest_references(view: StoreView, repository: str, digest: str) -> list[Reference]:
     """Return the users of a digest in this repository. Other stacks often build the same image into their own."""
     references = find_references(view, "image", f"@{digest}")
@@ -138,7 +158,7 @@ def _find_digest_references(view: StoreView, repository: str, digest: str) -> li
 def _iter_repositories(holder: object) -> Iterator[str]:
     for name in _iter_image_names(holder):
         with suppress(InvalidArgument):
-            yield parse_reference(name).path
+            yield repository_of(parse_reference(name))
 
 
 def _iter_image_names(holder: object) -> Iterator[str]:

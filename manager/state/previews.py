@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-from common.model import Preview, PreviewGroup
+from common.compose.names import STACK_LABEL
+from common.model import Preview, PreviewGroup, Service
 from common.previews import iter_preview_prefixes, parse_preview_name
 from manager.store.base import StoreView
 
@@ -33,3 +34,8 @@ def find_reserving_preview(view: StoreView, name: str) -> str:
 
 def preview_expiry(preview: Preview, group: PreviewGroup) -> datetime:
     return preview.deployed_at + timedelta(microseconds=group.spec.expire_after // 1000)
+
+
+def find_preview_id(view: StoreView, service: Service) -> str:
+    preview = find_preview(view, service.spec.labels.get(STACK_LABEL, ""))
+    return preview.id if preview else ""

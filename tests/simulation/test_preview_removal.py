@@ -37,7 +37,7 @@ from manager.loops.previews import PreviewRemovalLoop
 from manager.stacks.planner import plan_deploy
 from manager.stacks.teardown import plan_stack_removal
 from manager.stacks.translate import prepare_deployment
-from manager.state.preview_objects import describe_removal_blockers
+from manager.state.preview_objects import describe_removal_blockers, is_image_name_kept
 from manager.state.preview_volumes import without_removed_previews
 from manager.state.vault import Vault
 from manager.store.base import KINDS, DeleteObject, PutObject
@@ -265,3 +265,11 @@ def test_secret_stays_while_a_group_lists_it(cluster: Simulation) -> None:
     update_group(cluster, secrets=[])
     cluster.settle()
     assert not get(cluster, Preview, id)
+
+
+@pytest.mark.parametrize("name", [f"localhost:5000/{STACK}-web:latest", f"docker.io/library/{STACK}-web:latest"])
+def test_late_node_keeps_the_image_names_of_a_reopened_preview(cluster: Simulation, name: str) -> None:
+    assert not is_image_name_kept(cluster.view, name, "former")
+    id = register(cluster)
+    assert is_image_name_kept(cluster.view, name, "former")
+    assert not is_image_name_kept(cluster.view, name, id)

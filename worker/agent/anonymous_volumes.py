@@ -13,6 +13,7 @@ from contextlib import suppress
 from common.compose.names import STACK_LABEL
 from common.errors import NotFound
 from common.model import Task, TaskState, VolumePlacement
+from common.preview_data import preview_labels
 from common.protocol.wire import Assignments
 from common.volume_inheritance import can_inherit, renewed_version
 from common.volume_retention import keeps_anonymous_volumes
@@ -53,6 +54,7 @@ class SlotAnonymousVolumes:
             SLOT_LABEL: slot,
             VERSION_LABEL: str(version),
             SERVICE_NAME_LABEL: service_name(task),
+            **preview_labels(task.preview_id),
         }
         if STACK_LABEL in annotations:
             labels[STACK_LABEL] = annotations[STACK_LABEL]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Collection, Iterable
 from datetime import datetime
 from itertools import count
 from pathlib import Path
@@ -21,7 +21,10 @@ LogLines = AsyncGenerator[LogLine, None]
 
 
 async def read_archived_logs(
-    archive: TaskLogArchive, open_log: Callable[[Path], LogReader], request: LogRequest
+    archive: TaskLogArchive,
+    open_log: Callable[[Path], LogReader],
+    request: LogRequest,
+    removed_previews: Collection[str] = (),
 ) -> LogLines:
     """Yield the requested lines, each prefixed with the details of its task and a space."""
 
@@ -35,7 +38,9 @@ async def read_archived_logs(
             yield replace(line, data=prefix + line.data)
 
     logs = [
-        archived for archived in await asyncio.to_thread(archive.list_logs) if _is_requested(archived.task, request)
+        archived
+        for archived in await asyncio.to_thread(archive.list_logs)
+        if _is_requested(archived.task, request) and archived.task.preview_id not in removed_previews
     ]
     async for line in merge_logs((archived.task.created, read(archived)) for archived in logs):
         yield line

@@ -120,6 +120,10 @@ class ManagerConnection:
                 self._heartbeat_now.set()
             self._heartbeat_interval, self._silence_timeout = beat.heartbeat, beat.silence_timeout
 
+    def request_heartbeat(self) -> None:
+        """Send a heartbeat now, followed by any urgent change of the node description."""
+        self._heartbeat_now.set()
+
     async def send_with_description(self, message: wire.Message) -> None:
         """Send a message, followed by any urgent change of the node description, without waiting for the next heartbeat."""
         await self.send(message)
@@ -194,6 +198,10 @@ class CurrentConnection:
 
     def is_responsive(self) -> bool:
         return self.connection is not None and self.connection.is_responsive
+
+    def request_heartbeat(self) -> None:
+        if self.connection is not None:
+            self.connection.request_heartbeat()
 
     async def follow_events(self, events: EventBus) -> None:
         """Mark the connection as active when a volume or network changes, because the node description lists them."""

@@ -34,6 +34,7 @@ from worker.agent.images import ensure_task_images
 from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.naming import claim_container_name
 from worker.agent.one_off import kill_if_abandoned, wait_for_claim
+from worker.agent.preview_removal import PreviewDataRemover
 from worker.agent.project_mounts import ProjectMountPreparer
 from worker.agent.shared_namespaces import SharedNamespaces, find_owner_services
 from worker.agent.slot_volume_retention import SlotVolumeRetention
@@ -84,6 +85,7 @@ class EngineTaskHost:
     lease: VolumeLease
     task_volumes: TaskVolumes
     synced_mounts: SyncedMounts
+    previews: PreviewDataRemover
 
     def __post_init__(self) -> None:
         self._manual_stops = ManualStopHandler(self.hooks)
@@ -134,8 +136,9 @@ class EngineTaskHost:
         if sources := translate.container_spec(task).volumes_from:
             volumes_from = resolve_volumes_from(sources, self.containers.list())
             host_config = msgspec.structs.replace(host_config, volumes_from=volumes_from)
-        mounts = host_config.mounts or ()
-        await self.task_volumes.ensure_ready(task, [mount.source for mount in mounts if mount.type == "volume"])
+        volumes = [mount.source for mount in host_config.mounts or () if mount.type == "volume"]
+        await self.previews.admit_task(task, volumes)
+        await self.task_volumes.ensure_ready(task, volumes)
         inherited = self._slot_volumes.find_inherited_storage(task, assignments)
         files = self._files.write(task, assignments, node)
         try:
@@ -311,7 +314,9 @@ class EngineTaskHost:
         return self.containers.logs(container_id)
 
     def read_archived_logs(self, request: LogRequest) -> AsyncIterator[LogLine]:
-        return read_archived_logs(self.containers.log_archive, self.containers.open_archived_log, request)
+        return read_archived_logs(
+            self.containers.log_archive, self.containers.open_archived_log, request, self.previews.requested_ids
+        )
 
     def _container_id(self, task_id: str) -> str:
         if task_id not in self._container_ids:

@@ -30,6 +30,7 @@ from common.model.feature_gates import CONTAINER_EXTENSIONS
 from common.model.service import NetworkAttachmentConfig, Privileges, ResourceRequirements, SELinuxContext
 from common.model.shared import GenericResource, Mount, VolumeOptions
 from common.one_off import ATTACHED, ONE_OFF_LABEL
+from common.preview_data import preview_labels
 from common.specs.devices import is_cdi_name, requested_gpu_count
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent import hooks, naming
@@ -95,6 +96,7 @@ def task_labels(task: Task) -> dict[str, str]:
     stack = (task.service_annotations or {}).get(STACK_LABEL)
     return {
         **({STACK_LABEL: stack} if stack else {}),
+        **preview_labels(task.preview_id),
         "com.docker.swarm.node.id": task.node_id,
         SERVICE_ID_LABEL: task.service_id,
         SERVICE_NAME_LABEL: service_name(task),
@@ -177,7 +179,8 @@ def _with_stack_label(mount: Mount, task: Task) -> Mount:
     if not stack or mount.type != "volume" or mount.anonymous:
         return mount
     options = mount.volume_options or VolumeOptions()
-    options = msgspec.structs.replace(options, labels={**options.labels, STACK_LABEL: stack})
+    labels = {**options.labels, STACK_LABEL: stack, **preview_labels(task.preview_id)}
+    options = msgspec.structs.replace(options, labels=labels)
     return msgspec.structs.replace(mount, volume_options=options)
 
 

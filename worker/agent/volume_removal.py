@@ -14,6 +14,7 @@ from common.compose.names import STACK_LABEL, anonymous_volume_pattern
 from common.errors import Conflict, NotFound
 from common.ids import options_fingerprint
 from common.model import NodeDescription, Volume
+from common.preview_data import read_preview_id
 from common.protocol.wire import Assignments
 from common.specs.anonymous_volumes import parse_requested_slots, service_anonymous_volume_pattern
 from common.volume_retention import is_deleted_with_slots
@@ -78,7 +79,8 @@ class VolumeRemover:
 
     async def process_requests(self) -> bool:
         """Attempt each removal request once, and return whether all of them are fulfilled."""
-        removals = self._requests
+        # worker/agent/preview_removal.py handles the requests of previews.
+        removals = {id: each for id, each in self._requests.items() if not read_preview_id(each.spec.labels)}
         self.completed_ids = tuple([id for id, removal in removals.items() if await self._try_fulfill(removal)])
         return len(self.completed_ids) == len(removals)
 

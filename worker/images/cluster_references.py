@@ -31,7 +31,9 @@ async def fetch_needed_image_names(
 ) -> dict[str, str]:
     """Like `fetch_needed_image_ids`, but map each name by which an image is needed to the image's ID."""
     ids_by_name = {
-        str(name): stored.id for stored in images for name in (*_id_forms(stored.id), *catalog.references(stored.id))
+        str(name): stored.id
+        for stored in images
+        for name in (*image_id_forms(stored.id), *catalog.references(stored.id))
     }
     candidates = [PruneCandidate(name=name) for name in ids_by_name]
     query = ReferenceQuery(kind="image", candidates=candidates, ignore_pinned_tags=ignore_pinned_tags)
@@ -39,7 +41,7 @@ async def fetch_needed_image_names(
     return {name: ids_by_name[name] for name in names}
 
 
-def _id_forms(id: str) -> tuple[str, ...]:
+def image_id_forms(id: str) -> tuple[str, ...]:
     """Return the forms in which Docker prints an image ID, and in which a service may therefore name it."""
     hex_digits = id.removeprefix("sha256:")
     return id, hex_digits, hex_digits[:12]

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -542,12 +542,19 @@ class LocalVolumeStore:
     def containers_using(self, name: str) -> Sequence[str]:
         return sorted(self._users.get(name, ()))
 
-    async def remove(self, name: str, *, force: bool = False) -> None:
-        """Delete a volume. Raises Conflict if a container uses it."""
+    async def remove(
+        self, name: str, *, force: bool = False, only_if: Callable[[Mapping[str, str]], bool] | None = None
+    ) -> None:
+        """Delete a volume. Raises Conflict if a container uses it.
+
+        `only_if` checks its labels under the lock, because another volume may have taken the name in the meantime.
+        """
         async with self._locks[name]:
             if name not in self._volumes and force:
                 return
-            self.get(name)
+            info = self.get(name)
+            if only_if is not None and not only_if(info.labels or {}):
+                return
             if users := self.containers_using(name):
                 raise Conflict(f"remove {name}: volume is in use - [{', '.join(users)}]", ("volume", name))
             await self._unmount(name)

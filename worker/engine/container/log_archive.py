@@ -26,6 +26,7 @@ from common.clock import file_age, is_in_future
 from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 from common.fs.durable import write_file_atomically
 from common.one_off import ATTACHED, ONE_OFF_LABEL
+from common.preview_data import read_preview_id
 from common.settings import DaemonSettings
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 from worker.engine.container.record import ContainerRecord
@@ -53,6 +54,7 @@ class ArchivedTask(msgspec.Struct, frozen=True, kw_only=True):
     created: datetime
     archived: datetime
     size: int
+    preview_id: str = ""
 
 
 class ArchivedLog(NamedTuple):
@@ -106,6 +108,11 @@ class TaskLogArchive:
     def list_logs(self) -> list[ArchivedLog]:
         logs = ((_read_description(directory), directory) for directory in self._log_directories())
         return [ArchivedLog(task, directory / _LOG_FILE) for task, directory in logs if task is not None]
+
+    def remove_preview(self, preview_id: str) -> None:
+        for archived in self.list_logs():
+            if archived.task.preview_id == preview_id:
+                shutil.rmtree(archived.path.parent, ignore_errors=True)
 
     async def run(self) -> None:
         """Trim the archive after it has grown, and from time to time as logs expire."""
@@ -174,6 +181,7 @@ def _describe_task(record: ContainerRecord, size: int) -> ArchivedTask:
         created=record.created,
         archived=datetime.now(UTC),
         size=size,
+        preview_id=read_preview_id(labels),
     )
 
 

@@ -242,6 +242,20 @@ class VolumeReplicator:
             await self.roles.demote(placement, self._primaries[name].size, self._primaries[name].history.last_result)
             self._record_error(name, "")
 
+    def list_replica_labels(self) -> dict[str, Mapping[str, str]]:
+        return {name: replica.labels for name, replica in self._replica_store.get_all().items() if replica}
+
+    async def delete_replicas(self, is_selected: Callable[[Mapping[str, str]], bool]) -> None:
+        """Delete the replicas whose labels are selected, whether or not they have a placement."""
+        await self._loaded.wait()
+        selected = [name for name, labels in self.list_replica_labels().items() if is_selected(labels)]
+        for name in selected:
+            async with self._replica_store.locks[name]:
+                replica = self._replica_store.get(name)
+                if replica is not None and is_selected(replica.labels):
+                    await self._replica_store.delete(name)
+                    self.changed.set()
+
     def _own_placement(self, name: str) -> VolumePlacement | None:
         placement = self._placements.get(name)
         return placement if placement is not None and placement.primary == self._node_id() else None
@@ -704,6 +718,8 @@ class VolumeReplicator:
             data_dir = Path(self._volumes.get(name).mountpoint)
             if shadows_dir(data_dir).exists() and not (is_replicated and has_space_for_shadows(data_dir)):
                 await remove_shadows(data_dir)
+        elif name not in self._placements:
+            del self._primaries[name]  # each preview has volumes with new names
 
     async def _poll_sizes(self) -> None:
         """Periodically measure the volumes that have no replicas. Syncs report the sizes of the others."""
