@@ -12,6 +12,7 @@ export interface Preview {
   Commit: string;
   ExpiresAt: string;
   IsRemoving: boolean;
+  RemovalBlockers: string[];
 }
 
 export const previews = signal<readonly Preview[]>([]);

@@ -23,7 +23,8 @@ export async function removePreview({ ID, Name }: Preview): Promise<boolean> {
   return isAccepted;
 }
 
-function summarizePreview({ Name, IsRemoving }: Preview): Pick<Health, "tone" | "label"> {
+function summarizePreview({ Name, IsRemoving, RemovalBlockers }: Preview): Pick<Health, "tone" | "label"> {
+  if (IsRemoving && RemovalBlockers.length) return { tone: "warn", label: "removal blocked" };
   if (IsRemoving) return { tone: "busy", label: "removing" };
   const stack = stacks.value.get(Name);
   if (!stack) return { tone: "off", label: "not deployed" };
@@ -64,7 +65,11 @@ const COLUMNS: Column<Preview>[] = [
     sortKey: ({ Name }) => Name,
     cell: ({ Name }) => (stacks.value.has(Name) ? <a href={pageUrl("stacks", Name)}>{Name}</a> : Name),
   },
-  { title: "Services", cell: (preview) => <PreviewStatus preview={preview} /> },
+  {
+    title: "Services",
+    cell: (preview) => <PreviewStatus preview={preview} />,
+    reason: ({ RemovalBlockers }) => RemovalBlockers.join("; "),
+  },
   { title: "Group", width: "11%", minViewport: "wide", sortKey: ({ Group }) => Group, cell: ({ Group }) => Group },
   { title: "URL", width: "26%", minViewport: "half", cell: ({ URLs }) => <Links urls={URLs} /> },
   {
