@@ -105,7 +105,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 
     sys.stdout.flush()
     for group in _list_groups(session):
-        count = sum(preview["Group"] == group["Name"] for preview in previews)
+        count = sum(preview["Group"] == group["Name"] and not preview["IsRemoving"] for preview in previews)
         print(f"Group {group['Name']} at {group['Domain']}: {count} of {group['MaxPreviews']}", file=sys.stderr)
 
 
