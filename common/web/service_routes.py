@@ -30,7 +30,7 @@ PROBE_SCHEME_HEADER = "x-shoal-scheme"  # in the response to a probe: whether th
 CLUSTER_PROBE_PATH = (
     "/.well-known/acme-challenge/shoal"  # front proxies pass this HTTP path through, like ACME challenges
 )
-_NON_HTTP_PORTS = {  # well-known ports of other protocols
+NON_HTTP_PORTS = {  # well-known ports of other protocols
     *(21, 22, 23, 25, 53, 110, 143, 389, 445, 465, 587, 636, 993, 995, 1433, 1521, 1883, 2049, 2181, 3306, 3389, 4222, 5432, 5672, 5900),
     *(6379, 6432, 6667, 8883, 9042, 9092, 11211, 27017, 33060, 50051),
 }  # fmt: skip
@@ -152,7 +152,7 @@ def _localhost_route(spec: ServiceSpec) -> Iterator[WebRoute]:
     if NO_AUTOMATIC_ROUTE_LABEL in spec.labels or ONE_OFF_LABEL in spec.labels:
         return
     ports = {port.target_port for port in endpoint.ports if (port.protocol, port.publish_mode) == ("tcp", "ingress")}
-    if len(ports) == 1 and not ports & _NON_HTTP_PORTS:
+    if len(ports) == 1 and not ports & NON_HTTP_PORTS:
         name = compose_service_key(spec.name, spec.labels)
         prefix = ".".join(part.replace("_", "-").strip("-") for part in (name, stack))
         if host := normalize_hostname(f"{prefix}.localhost"):

@@ -132,6 +132,13 @@ class PreviewPolicy(ConfinementPolicy):
         for port in spec.endpoint_spec.ports if spec.endpoint_spec else ():
             yield Violation("ports", port, f"is not allowed to publish port {port.published_port or port.target_port}")
 
+        # A Traefik that reads the Docker socket merges or drops production's routers if a preview repeats their names.
+        labels = own_traefik_labels(spec)
+        if labels and is_traefik_enabled(labels) and not spec.traefik:
+            yield Violation(
+                "traefik", True, "is not allowed to have Traefik labels, which production's Traefik would read"
+            )
+
         networks = spec.task_template.networks
         container = spec.task_template.container_spec or ContainerSpec()
         if not networks and not container.network_mode:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from urllib.parse import urlsplit
 
+from common.compose.names import STACK_LABEL
 from common.errors import InvalidArgument
 from common.model import Node, Service, ServiceSpec, WebRoute
 from common.model.web import ProxyListenConfig
@@ -18,6 +19,7 @@ from common.web.service_routes import (
     routes_from_labels,
 )
 from manager.state.lookup import redact_if_hidden
+from manager.state.previews import find_group_of_stack
 from manager.store.base import StoreView
 
 _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"
@@ -94,6 +96,7 @@ def check_proxy_port_conflict(view: StoreView, ports: Collection[str], spec: Ser
     """Raise InvalidArgument if `ports` (such as "80/tcp") includes a proxy port while a service has a hostname outside `localhost`.
 
     Such routes need the proxy's ports on every node. `spec` replaces that of `service_id`, so routes that it removes do not count.
+    Neither do those of previews, which must not keep production from starting.
     """
     if not ports:
         return
@@ -107,7 +110,7 @@ def check_proxy_port_conflict(view: StoreView, ports: Collection[str], spec: Ser
         name = _first_external_hostname(service.spec)
         if name and service.id == service_id:
             name = _first_external_hostname(spec)
-        if name:
+        if name and not find_group_of_stack(view, service.spec.labels.get(STACK_LABEL, "")):
             owner = redact_if_hidden(view, service, f"service '{service.spec.name}' ({name})")
             raise InvalidArgument(
                 f"port '{port}' is already in use by the proxy for {owner}: expose this service with --web instead",

@@ -31,7 +31,7 @@ from manager.stacks.preview_conflicts.service_fixes import ServiceFixer
 from manager.stacks.translate import PreparedDeployment
 from manager.store.base import StoreView
 from manager.validation.confinement_policy import PolicyViolation, Violation
-from manager.validation.normalization import normalize_spec, uses_traefik_labels
+from manager.validation.normalization import normalize_spec
 from manager.validation.preview_limits import count_max_tasks, describe_excess_tasks, limit_violations
 from manager.validation.preview_policy import PreviewPolicy, find_preview_policy, middleware_violations
 from manager.validation.service_limits import check_service_size
@@ -68,7 +68,7 @@ def _prepare_specs(
     middlewares = collect_planned_middlewares(services.values())
     specs = {}
     for key, requested in services.items():
-        check_service_size(replace(requested, traefik=uses_traefik_labels(view, requested)), ServiceSpec())
+        check_service_size(replace(requested, traefik=True), ServiceSpec())  # the fixes parse Traefik's labels
         spec = normalize_spec(view, requested, ServiceSpec())
         spec = with_imported_middlewares(view, spec, None, policy.identity, middlewares)
         specs[key] = policy.confine(_with_names_as_file_ids(spec))
@@ -150,7 +150,7 @@ def _format_report(
     yield from (f"# {_escape_control_characters(note)}" for note in dict.fromkeys(file.notes))
     yield override
     if assignments:
-        yield "\nThen run this once for the group:"
+        yield "\nThen run this once for the group, and deploy without -f:"
         yield f"  shoal env set -p {policy.group.name} {' '.join(assignments)}"
 
 

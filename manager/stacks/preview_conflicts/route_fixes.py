@@ -7,15 +7,25 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import count
 from typing import Any
 
+from msgspec.structs import replace
+
 from common.compose.names import EXTENSION_KEY
 from common.compose.values import as_labels
-from common.model import ServiceSpec
+from common.model import ServiceSpec, WebRoute
 from common.notation.renamed import ROUTE_KEYS
 from common.notation.web import WEB_LABEL, normalize_hostname
 from common.previews import preview_hostname
 from common.traefik.rule import possible_rule_matches
 from common.traefik.shared_middlewares import defined_middlewares, referenced_middlewares
-from common.web.service_routes import all_web_routes, explicit_web_routes, own_traefik_labels, route_hostnames
+from common.web.service_routes import (
+    NON_HTTP_PORTS,
+    all_web_routes,
+    explicit_web_routes,
+    is_traefik_label,
+    own_traefik_labels,
+    route_hostnames,
+    traefik_routes,
+)
 from manager.stacks.preview_conflicts.override_file import RESET, KeyPath, OverrideFile
 from manager.validation.confinement_policy import Violation
 from manager.validation.preview_policy import PreviewPolicy
@@ -23,8 +33,14 @@ from manager.validation.preview_policy import PreviewPolicy
 ROUTE_FIELDS = ("host", "redirect_from", "certificate", "login", "haproxy_config", "traefik_middlewares")
 _REMOVED_SETTINGS = ("redirect_from", "certificate", "forward_auth", "haproxy_config")
 _SECRET_SETTINGS = ("basic_auth_users", "request_headers")  # the error ends up in CI logs
+_PASSWORD_ADVICE = "To require a password, an admin sets the group's --basic-auth."
 _HOSTNAME = re.compile(r"[\w*.-]+")
 _RULE_LABEL = re.compile(r"traefik\.http\.routers\.[^.]+\.rule", re.IGNORECASE)
+
+
+def _list_http_ports(spec: ServiceSpec) -> list[int]:
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    return [port.target_port for port in ports if port.protocol == "tcp" and port.target_port not in NON_HTTP_PORTS]
 
 
 class RouteFixer:
@@ -35,8 +51,9 @@ class RouteFixer:
         self._main = preview_hostname(policy.stack, policy.group.domain)
         self._replacements: dict[str, str] = {}
 
-        routes = [route for spec in specs.values() for route in explicit_web_routes(spec)]
+        routes = [route for spec in specs.values() for route in explicit_web_routes(replace(spec, traefik=True))]
         self._has_routes = bool(routes)
+        self._has_automatic_routes = any(map(all_web_routes, specs.values()))
         self._taken = {*filter(policy.is_own_hostname, route_hostnames(routes))}
         self._assign_hostnames(route.host for route in routes if not route.redirect)
         self._assign_hostnames(route_hostnames(routes))
@@ -62,21 +79,44 @@ class RouteFixer:
         self._taken.add(hostname)
         return hostname
 
-    def replace_automatic_route(self, key: str) -> None:
+    def replace_published_port(self, key: str) -> None:
         """Suggest a route in place of a published HTTP port, if the preview would otherwise be unreachable."""
         if self._has_routes:
             return
-        for route in all_web_routes(self._specs[key]):
-            hostname = self._claim_hostname(route.host.partition(".")[0])
-            self._file.set(("services", key, EXTENSION_KEY, "web"), f"{hostname}:{route.port}")
+        spec = self._specs[key]
+        automatic_ports = [route.port for route in all_web_routes(spec)]
+        ports = automatic_ports if self._has_automatic_routes else _list_http_ports(spec)
+        if not ports:
+            return
+
+        hostname = self._claim_hostname(re.sub(r"[^a-z0-9]+", "-", key.lower()).strip("-"))
+        self._file.set(("services", key, EXTENSION_KEY, "web"), f"{hostname}:{ports[0]}")
+        if not self._has_automatic_routes:
+            self._file.notes.append(f"The route of service {key} makes its port {ports[0]} public. {_PASSWORD_ADVICE}")
+
+    def replace_traefik_routers(self, key: str) -> None:
+        """Hide the service from Traefik, and suggest routes at the addresses of its routers."""
+        for path in (("services", key, "labels"), ("services", key, "deploy", "labels")):
+            if any(map(is_traefik_label, as_labels(self._file.read_original(path), ""))):
+                self._file.set((*path, "traefik.enable"), "false")
+
+        spec = self._specs[key]
+        routes = [route for route in traefik_routes(spec).routes if not route.redirect and not route.maintenance]
+        if not routes or explicit_web_routes(spec):
+            return
+        self._file.set(("services", key, EXTENSION_KEY, "web"), [*map(self._format_address, routes)])
+        self._file.notes.append(f"These routes replace Traefik's routers, without middlewares. {_PASSWORD_ADVICE}")
+
+    def _format_address(self, route: WebRoute) -> str:
+        port = f":{route.port}" if route.port else ""
+        path = route.host_path.removeprefix(route.host)
+        return f"{self._replace_hostnames(route.host)}{port}{path}"
 
     def fix_routes(self, key: str, violations: Sequence[Violation]) -> None:
         spec = self._specs[key]
         removed = {violation.value for violation in violations if violation.field == "traefik_middlewares"}
         if removed or any(violation.field == "login" for violation in violations):
-            self._file.notes.append(
-                f"Service {key} loses a middleware or its forward_auth. To require a password, an admin sets the group's --basic-auth."
-            )
+            self._file.notes.append(f"Service {key} loses a middleware or its forward_auth. {_PASSWORD_ADVICE}")
         for name, labels in defined_middlewares(spec.traefik_middlewares | own_traefik_labels(spec)).items():
             if any(".forwardauth." in label.lower() for label in labels):
                 removed.add(name)

@@ -63,6 +63,9 @@ class ServiceFixer:
         match field:
             case "name" | "image":
                 return False
+            case "traefik":
+                self._routes.replace_traefik_routers(key)
+                return True
             case "host":
                 return not self._policy.is_own_hostname(value)
             case _ if field in ROUTE_FIELDS:
@@ -99,7 +102,7 @@ class ServiceFixer:
         return self._specs[key].task_template.container_spec or ContainerSpec()
 
     def _replace_ports(self, key: str) -> None:
-        self._routes.replace_automatic_route(key)
+        self._routes.replace_published_port(key)
         if port := self._container(key).labels.get(TRAEFIK_PORT_LABEL):  # its routers took the port from `ports`
             self._file.set(("services", key, "expose"), [port])
 

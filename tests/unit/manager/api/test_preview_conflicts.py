@@ -4,13 +4,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from common.auth.caller import Caller
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import load_compose
 from common.composefile.normalize import normalize_project
-from common.model import Service
-from common.web.service_routes import explicit_web_routes
+from common.model import Cluster, Service
+from common.web.service_routes import explicit_web_routes, own_traefik_labels
+from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, forwarded_headers
 from tests.harness.preview_admission import (
     PREVIEW_PATH,
@@ -183,3 +185,31 @@ async def test_conflict_without_a_fix_is_marked(manager: Api, tmp_path: Path) ->
     request = load_request(tmp_path, 42, "services: {web: {image: '127.0.0.1:5000/shop-web', privileged: true}}")
     _, message = await manager.expect_error("POST", PREVIEW_PATH, request)
     assert "belongs to stack shop [not resolved by the file below]" in message
+
+
+@pytest.mark.parametrize("ports", ["'127.0.0.1:81:8000'", "'2222:22', '81:8000', '9229:9229'"])
+async def test_override_adds_a_route_if_no_port_has_an_automatic_one(manager: Api, tmp_path: Path, ports: str) -> None:
+    message = await resolve(manager, tmp_path, web_project(f"ports: [{ports}]"))
+    assert list_open_routes(manager) == {"43.preview.internal:8000"}
+    assert "makes its port 8000 public" in message
+    assert "deploy without -f" in message  # which outranks COMPOSE_FILE
+
+
+@pytest.mark.parametrize("settings", ["labels: LABELS", "deploy: {labels: LABELS}"])
+async def test_preview_is_hidden_from_the_traefik_of_production(manager: Api, tmp_path: Path, settings: str) -> None:
+    (cluster,) = manager.store.view().all(Cluster)
+    await manager.store.commit([PutObject(replace(cluster, web=replace(cluster.web, traefik=False)))])
+    labels = [
+        "traefik.enable=true",
+        f"{ROUTER}.rule=Host(`shop.internal`) && PathPrefix(`/api`)",
+        "traefik.http.services.web.loadbalancer.server.port=8000",
+    ]
+    await resolve(manager, tmp_path, web_project(settings.replace("LABELS", str(labels))))
+    assert own_traefik_labels(find_service(manager).spec)["traefik.enable"] == "false"
+    assert list_open_routes(manager) == {"43.preview.internal/api:8000"}
+
+
+async def test_route_of_a_preview_leaves_port_80_to_production(manager: Api, tmp_path: Path) -> None:
+    await resolve(manager, tmp_path, web_project("ports: ['80:80']"))
+    proxy = {"image": "busybox", "ports": ["80:80"]}
+    await manager.post(f"{STACKS}/edge", deploy_request({"services": {"proxy": proxy}}))
