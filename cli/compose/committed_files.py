@@ -76,4 +76,4 @@ def _report_ignored(path: str, committed: bytes | None) -> None:
         if os.path.isfile(path) and read_limited_bytes(path) != committed:
             name = escape_control_chars(env_file_name(path, os.getcwd()))
             subject = f"{name}, which is not in Git" if committed is None else f"the uncommitted changes to {name}"
-            echo(f"Ignoring {subject}: {_NOT_COMMITTED}", err=True)
+            echo(f"Ignoring {subject}: {_NOT_COMMITTED}. A build or a mount can still copy it.", err=True)

@@ -26,7 +26,7 @@ from cli.stack.commit.request import with_notes
 from cli.stack.confirm.confirmation import Confirmation, list_notes, report_preview
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack, Forecast
-from cli.stack.previews import register_preview
+from cli.stack.previews import check_preview_not_removed, register_preview
 from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
@@ -90,9 +90,11 @@ class Deploy:
         if self._options.one_off is None and "Source" not in fields:
             fields["Source"] = self._checkout.source  # the user may commit during the build
 
-        register_preview(self._node.client, self._checkout.project)
+        preview_id = register_preview(self._node.client, self._checkout.project)
         has_waited = self._images.has_pending_builds or self.confirmation.has_asked
         images = self._images.build()
+        if has_waited and preview_id:
+            check_preview_not_removed(self._node.client, self._stack.name, preview_id)
         if has_waited and self._stack.path_plan:
             self._check_again()  # both the user and the services may have changed the project's files
 

@@ -22,13 +22,17 @@ _REMOVAL_POLL_INTERVAL = 0.5
 def fetch_variables_for_deploy(client: DaemonClient, stack: str) -> StoredVariables:
     """Wait for the removal of a former preview first, so that the deploy uses none of its variables or images. Raises CliError."""
     stored = fetch_stored_variables(client, stack)
-    if not stored.is_preview_removing:
-        return stored
+    return _wait_for_removal(client, stack, stored) if stored.is_preview_removing else stored
 
+
+def _wait_for_removal(client: DaemonClient, stack: str, stored: StoredVariables) -> StoredVariables:
     echo(f"Waiting until the former preview {stack} is removed", err=True)
     client.discard_prefetched()
     deadline = client.clock.monotonic() + REMOVAL_TIMEOUT
     while stored.is_preview_removing:
+        former = _find_preview(client, stack)
+        if former and former["RemovalBlockers"]:
+            raise CliError(f"preview {stack} is not fully removed: {'; '.join(former['RemovalBlockers'])}")
         if client.clock.monotonic() > deadline:
             raise CliError(
                 f"the former preview {stack} is still being removed: check its tasks with `shoal stack ps {stack}`"
@@ -38,19 +42,29 @@ def fetch_variables_for_deploy(client: DaemonClient, stack: str) -> StoredVariab
     return stored
 
 
-def register_preview(client: DaemonClient, project: ComposeProject) -> None:
-    """Create or renew the record, so that whatever a failed deploy leaves behind expires. Call it after a dry run."""
-    if project.compose.preview_group:
-        client.post(f"{PREVIEWS_PATH}/{project.name}")
+def register_preview(client: DaemonClient, project: ComposeProject) -> str:
+    """Create or renew the record after a dry run, so that whatever a failed deploy leaves behind expires. Return its ID, or ""."""
+    if not project.compose.preview_group:
+        return ""
+    preview: PreviewJson = client.post(f"{PREVIEWS_PATH}/{project.name}")
+    return preview["ID"]
+
+
+def check_preview_not_removed(client: DaemonClient, stack: str, preview_id: str) -> None:
+    """Raise CliError if the pull request was closed during the build, because the commit would create the preview again."""
+    preview = _find_preview(client, stack)
+    if preview is None or preview["ID"] != preview_id:
+        raise CliError(f"preview {stack} was removed during the build: to create it again, repeat the command")
 
 
 def print_preview_summary(client: DaemonClient, project: ComposeProject) -> None:
-    if not project.compose.preview_group:
-        return
+    if project.compose.preview_group and (preview := _find_preview(client, project.name)):
+        echo(escape_control_chars(_describe_preview(preview)), err=True)
+
+
+def _find_preview(client: DaemonClient, stack: str) -> PreviewJson | None:
     previews: list[PreviewJson] = client.get(PREVIEWS_PATH)
-    for preview in previews:
-        if preview["Name"] == project.name:
-            echo(escape_control_chars(_describe_preview(preview)), err=True)
+    return next((preview for preview in previews if preview["Name"] == stack), None)
 
 
 def _describe_preview(preview: PreviewJson) -> str:

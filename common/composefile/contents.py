@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+import os
+from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from common.compose.ciphertext import has_ciphertext
@@ -43,7 +44,9 @@ def skippable_secrets_or_configs(compose: MergedComposeFiles, section: str, only
     if not compose.compose_mode:
         return set()
     used = {key for name in only or compose["services"] for key in _list_references(compose, name, section)}
-    return {name for name, entry in compose[section].items() if name not in used and _is_missing(entry, compose)}
+    return {
+        name for name, entry in compose[section].items() if name not in used and _is_missing(section, entry, compose)
+    }
 
 
 def _list_references(compose: MergedComposeFiles, name: str, section: str) -> Iterator[str]:
@@ -60,13 +63,12 @@ def _list_references(compose: MergedComposeFiles, name: str, section: str) -> It
         yield from find_route_references(extension["web"], section)
 
 
-def _is_missing(entry: dict[str, Any], compose: MergedComposeFiles) -> bool:
-    variable, path = entry.get("environment"), entry.get("file")
-    return (
-        variable not in compose.env
-        if variable
-        else isinstance(path, str) and not compose.reader.has_value_file(compose.resolve_path(path))
-    )
+def _is_missing(section: str, entry: dict[str, Any], compose: MergedComposeFiles) -> bool:
+    if variable := entry.get("environment"):
+        return variable not in compose.env
+    exists: Callable[[str], bool] = compose.reader.has_value_file if section == "secrets" else os.path.exists
+    path = entry.get("file")
+    return isinstance(path, str) and not exists(compose.resolve_path(path))
 
 
 def read_secret_or_config(compose: MergedComposeFiles, section: str, name: str) -> bytes:

@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+import yaml
 
 from examples.lab.host import REPO, Host
 from tests.harness.lab import ClusterLab
@@ -125,6 +126,32 @@ def test_ci_guide_deploys_as_a_restricted_user(server: ClusterLab) -> None:
         reader.run_through("shoal up --wait")
         assert "From CI" in reader.run(READ_TITLE)
         assert f"ci@{server.hosts[0].ip}" in reader.run("shoal stack history")
+
+
+def test_previews_guide_deploys_and_removes_a_pull_request(server: ClusterLab) -> None:
+    addresses = {"preview.example.net": "preview.localhost"}
+    with GalleryReader(server, "docs/guides/previews.md", addresses=addresses) as reader:
+        reader.check_out()
+        reader.run("mkdir -p seed .github/workflows; echo photo > seed/sample.jpg")
+        reader.run_through("shoal env set")
+        reader.run(f"git init -q -b main; git add *; {COMMIT}")
+        reader.run_through("shoal up")
+        assert WELCOME_PAGE in reader.run("curl --insecure https://42.preview.localhost/")
+        assert "photo" in reader.run("shoal exec gallery-pr-42_nginx cat /srv/media/sample.jpg")
+        scripts = reader.run("shoal exec gallery-pr-42_db sh -c 'cat /docker-entrypoint-initdb.d/*'")
+        assert scripts.index("CREATE TABLE") < scripts.index("INSERT INTO")
+
+    steps = yaml.safe_load(reader.run("cat .github/workflows/preview.yml"))["jobs"]["preview"]["steps"]
+    _install, connect, deploy, remove = (step["run"] for step in steps if "run" in step)
+    reader.run("export PREVIEW=gallery-pr-42 RUNNER_TEMP=$(mktemp -d) GITHUB_ENV=$(mktemp)")
+    reader.run(f"{connect}export $(cat $GITHUB_ENV)")
+    for title in ("Reopened", "Force-pushed"):
+        _change_title(reader, title)
+        reader.run("git -c user.name=me -c user.email=me@example.com commit -qa --amend --no-edit")
+        assert "WARNING" not in reader.run(f"git clone -q --depth 1 file://$HOME {title}; cd {title}; {deploy}")
+        assert title in reader.run("shoal exec gallery-pr-42_web cat index.html")
+    reader.run(remove)
+    assert reader.run("shoal preview ls -q") == ""
 
 
 def test_git_guide_deploys_commits_before_and_after_a_token_rotation(server: ClusterLab) -> None:

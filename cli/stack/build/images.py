@@ -179,9 +179,9 @@ def has_confined_images(node: DeployTargetNode, project: ComposeProject) -> bool
     return node.confines_images or bool(project.compose.preview_group)
 
 
-def gets_compose_tags(node: DeployTargetNode, project: ComposeProject | None = None) -> bool:
+def gets_compose_tags(node: DeployTargetNode, project: ComposeProject) -> bool:
     """Return whether builds also get the name that Compose would give them. On a server, other stacks may run that name."""
-    return node.is_development and not (has_confined_images(node, project) if project else node.confines_images)
+    return node.is_development and not has_confined_images(node, project)
 
 
 def pin_image(image: str, digest: str) -> str:
