@@ -531,13 +531,15 @@ class WorkerDaemon:
         settings, events, manager, membership = self._settings, self._events, self._manager, self._membership
         runtime, containers, builder, distribution = self._runtime, self._containers, self._builder, self._distribution
         image_access = self._image_access
+        previews = image_access.previews
+        stop_hook = partial(self._host.wrap_manual_stop, self._session)
         return [
             *unsupported.routes(),
             *registries.routes(distribution, manager, image_access),
             *registry_admin.routes(self._registry.metadata),
             *archive.routes(events, self._images, self._volumes, containers, self._synced_mounts),
             *build.routes(events, self._images, containers, builder, image_access),
-            *container_routes(settings, containers, partial(self._host.wrap_manual_stop, self._session), manager),
+            *container_routes(settings, containers, stop_hook, manager, previews),
             *execs.routes(settings, containers, self._execs),
             *images.routes(events, self._images, distribution, containers, manager, image_access),
             *streams.routes(settings, events, runtime, containers),
@@ -546,7 +548,7 @@ class WorkerDaemon:
             *stats.routes(runtime, self._networks, containers),
             *stats.container_top_routes(runtime, containers),
             *usage.routes(self._sampler),
-            *volumes.routes(events, self._volumes, manager),
+            *volumes.routes(events, self._volumes, manager, previews),
             *system.SystemEndpoints(settings, events, self._images, containers, manager, membership).routes(),
             *diskusage.routes(self._images, self._volumes, containers, builder),
             *address.routes(settings, membership, self._api_listener),
@@ -554,7 +556,7 @@ class WorkerDaemon:
             *project_files.node_routes(self._volumes),
             *compose_import.node_routes(settings, containers, self._importer),
             *web_ca.routes(self._proxy),
-            *networks.NetworkEndpoints(self._networks, containers, manager).routes(),
+            *networks.NetworkEndpoints(self._networks, containers, manager, previews).routes(),
             *doctor.routes(self._networks, manager),
             *image_presence.routes(self._images),
             *dashboard.routes(builder, manager),

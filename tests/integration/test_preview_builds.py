@@ -95,6 +95,36 @@ def test_buildkit_build_is_confined(site: BuildNode, tmp_path: Path) -> None:
     assert "builds=1" in docker.run(*command, stdin=COUNT_BUILDS.encode()).stderr
 
 
+@requires_plugin("compose")
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"build": ".", "image": "acme/production"},
+        {},
+        {"network_mode": "none", "volumes": ["data:/data"]},
+        {"network_mode": "none"},
+    ],
+    ids=["build", "network", "volume", "container"],
+)
+def test_docker_compose_creates_nothing_for_a_preview(
+    site: BuildNode, tmp_path: Path, settings: dict[str, object]
+) -> None:
+    def list_objects() -> set[str]:
+        commands = (("images",), ("network", "ls"), ("volume", "ls"), ("ps", "-a"))
+        return {name for command in commands for name in site.host.docker(*command, "-q").split()}
+
+    project = {"services": {"web": {"image": "busybox", "command": "true", **settings}}, "volumes": {"data": {}}}
+    (tmp_path / "compose.yaml").write_text(json.dumps(project))
+    (tmp_path / "Dockerfile").write_text("FROM busybox")
+    docker = DockerCli(site.host, tmp_path)
+    before = list_objects()
+
+    result = docker.run("compose", "-p", "shop-pr-8", "up", "-d", "--build", cwd=tmp_path)
+
+    assert "run `shoal up -p shop-pr-8`" in result.stderr
+    assert list_objects() <= before
+
+
 def list_node_data(site: BuildNode) -> set[str]:
     images = site.host.docker("images", "-a", "--format", "{{.ID}} {{.Repository}}").splitlines()
     directories = [*site.host.root.glob("build/caches/*"), *site.host.root.glob("build/snapshots/*")]

@@ -30,6 +30,7 @@ from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.reasons import ErrorCode
 from common.settings import DaemonSettings
 from worker.agent.one_off import claim_container
+from worker.api.preview_access import PreviewAccess
 from worker.api.task_start import FinishedTaskStarter
 from worker.api.versions.creation import (
     apply_top_level_runtime,
@@ -60,12 +61,18 @@ class ContainerCreateRequest(ContainerConfig, frozen=True, kw_only=True):
 
 class _ContainerEndpoints:
     def __init__(
-        self, settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook, tasks: FinishedTaskStarter
+        self,
+        settings: DaemonSettings,
+        containers: ContainerManager,
+        stop_hook: StopHook,
+        tasks: FinishedTaskStarter,
+        previews: PreviewAccess,
     ) -> None:
         self._containers = containers
         self._settings = settings
         self._stop_hook = stop_hook
         self._tasks = tasks
+        self._previews = previews
 
     def routes(self) -> list[web.RouteDef]:
         actions = {
@@ -95,6 +102,7 @@ class _ContainerEndpoints:
         _check_platform(request.query.get("platform", ""))
         body = await read_json(request, ContainerCreateRequest)
         input_limits.check_container_labels(body.labels, body.host_config.mounts)
+        await self._previews.check_compose_project(body.labels)
         host = upgrade_host_config(request, body.host_config)
         check_api_version_support(request, host, body.networking_config)
         host, runtime_warnings = apply_top_level_runtime(
@@ -243,6 +251,11 @@ def _check_platform(text: str) -> None:
 
 
 def routes(
-    settings: DaemonSettings, containers: ContainerManager, stop_hook: StopHook, manager: LocalManagerClient
+    settings: DaemonSettings,
+    containers: ContainerManager,
+    stop_hook: StopHook,
+    manager: LocalManagerClient,
+    previews: PreviewAccess,
 ) -> list[web.RouteDef]:
-    return _ContainerEndpoints(settings, containers, stop_hook, FinishedTaskStarter(containers, manager)).routes()
+    tasks = FinishedTaskStarter(containers, manager)
+    return _ContainerEndpoints(settings, containers, stop_hook, tasks, previews).routes()

@@ -75,7 +75,7 @@ class DeployRoleImageAccess:
     ) -> AsyncIterator[BuildConfinement | None]:
         """Confine the build of a deploy user or of a preview to the stack that owns its tags. It runs within the block."""
         is_deploy_user = caller.current_caller().role == DEPLOY
-        preview = await self._find_preview_of_build(request.tags, query.get("stack", ""))
+        preview = await self._find_preview_of_build(request, query.get("stack", ""))
         if not (is_deploy_user or preview):
             yield None
             return
@@ -94,10 +94,10 @@ class DeployRoleImageAccess:
 
     @asynccontextmanager
     async def confine_buildkit_build(
-        self, tags: Sequence[str], sources: Iterable[str]
+        self, request: BuildRequest, sources: Iterable[str]
     ) -> AsyncIterator[BuildConfinement | None]:
         """Confine a build over BuildKit's protocol, which only admins can use, if it is for a preview."""
-        preview = await self._find_preview_of_build(tags)
+        preview = await self._find_preview_of_build(request)
         if not preview:
             yield None
             return
@@ -112,9 +112,10 @@ class DeployRoleImageAccess:
         async with self.previews.register_and_confine(preview, renews=True) as preview_id:
             yield BuildConfinement(preview, partial(self._find_owner_for_preview, preview), preview_id)
 
-    async def _find_preview_of_build(self, tags: Sequence[str], content_stack: str = "") -> str:
+    async def _find_preview_of_build(self, request: BuildRequest, content_stack: str = "") -> str:
         """Return the preview that owns a build's tags or content, or "". Raises Forbidden unless it owns all of them."""
-        owners = {await self.previews.find_preview_of_image(tag) for tag in tags}
+        await self.previews.check_compose_project(request.labels)
+        owners = {await self.previews.find_preview_of_image(tag) for tag in request.tags}
         if content_stack:
             owners.add(content_stack if await self.previews.is_preview(content_stack) else "")
 

@@ -32,6 +32,7 @@ from common.protocol.attachment_api import (
 )
 from worker.api.cluster import forward_to_manager
 from worker.api.deploy_access import visible_service_ids
+from worker.api.preview_access import PreviewAccess
 from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import SERVICE_LABEL
 from worker.engine.containers import ContainerManager
@@ -58,6 +59,7 @@ class NetworkEndpoints:
     networks: LocalNetworkManager
     containers: ContainerManager
     manager: LocalManagerClient
+    previews: PreviewAccess
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -133,6 +135,7 @@ class NetworkEndpoints:
 
     async def _create(self, request: web.Request) -> web.StreamResponse:
         spec = await read_json(request, NetworkSpec)
+        await self.previews.check_compose_project(spec.labels)
         if spec.driver == "overlay" or spec.scope == "swarm":
             return await forward_to_manager(self.manager, request, "/networks/create")
         _check_local_network_allowed(spec.name)

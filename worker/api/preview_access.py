@@ -6,7 +6,7 @@ other stacks need no call to a manager.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -14,12 +14,14 @@ import msgspec
 
 from common.auth import caller
 from common.auth.caller import ADMIN, DEPLOY, Caller
+from common.errors import Forbidden
 from common.net.registry_address import is_local_registry
 from common.previews import PREVIEWS_PATH, iter_preview_prefixes
 from common.responses.previews import PreviewJson
 from common.settings import DaemonSettings
 from common.text.image_reference import DEFAULT_DOMAIN, parse_reference
 from worker.builder.previews import PreviewBuildData
+from worker.compose_import.engine import PROJECT_LABEL
 from worker.membership.authenticator import UserAuthenticator
 from worker.membership.manager_api import LocalManagerClient
 
@@ -35,6 +37,14 @@ class PreviewAccess:
 
     async def is_preview(self, stack: str) -> bool:
         return bool(stack) and await self._find_reserving_preview(stack) == stack
+
+    async def check_compose_project(self, labels: Mapping[str, str] | None) -> None:
+        """Raise Forbidden if Docker Compose is creating an object for a preview. No admission would confine it."""
+        project = (labels or {}).get(PROJECT_LABEL, "")
+        if await self.is_preview(project):
+            raise Forbidden(
+                f"{project} is a preview, and Docker Compose cannot isolate it from other stacks: run `shoal up -p {project}`"
+            )
 
     async def find_preview_of_image(self, name: str) -> str:
         """Return the preview that owns this name in the cluster's registry or on the node, or "". Raises InvalidArgument."""

@@ -18,6 +18,7 @@ from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.volume_retention import is_kept_for_service
 from worker.agent.anonymous_volumes import VERSION_LABEL
 from worker.agent.slot_volume_retention import read_slot_volume
+from worker.api.preview_access import PreviewAccess
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.references import fetch_referenced_names
@@ -38,8 +39,10 @@ class VolumeCreateRequest(EngineSpec, frozen=True, kw_only=True):
     cluster_volume_spec: dict[str, Any] | None = None
 
 
-def routes(events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient) -> list[web.RouteDef]:
-    handlers = _VolumeEndpoints(events, volumes, manager)
+def routes(
+    events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient, previews: PreviewAccess
+) -> list[web.RouteDef]:
+    handlers = _VolumeEndpoints(events, volumes, manager, previews)
     return [
         web.get("/volumes", handlers.list),
         web.post("/volumes/create", handlers.create),
@@ -51,10 +54,13 @@ def routes(events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerCli
 
 
 class _VolumeEndpoints:
-    def __init__(self, events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient) -> None:
+    def __init__(
+        self, events: EventBus, volumes: LocalVolumeStore, manager: LocalManagerClient, previews: PreviewAccess
+    ) -> None:
         self._events = events
         self._manager = manager
         self._volumes = volumes
+        self._previews = previews
 
     async def list(self, request: web.Request) -> web.Response:
         filters = QueryFilters.parse(request.query.get("filters"), _LIST_FILTERS)
@@ -83,6 +89,7 @@ class _VolumeEndpoints:
         if spec.cluster_volume_spec is not None:
             raise Unsupported("cluster volumes (CSI) are not supported: create a local volume")
         limits.check_label_limits(spec.labels or {})
+        await self._previews.check_compose_project(spec.labels)
         info = await self._volumes.create(
             spec.name, driver=spec.driver or "local", options=spec.driver_opts, labels=spec.labels
         )

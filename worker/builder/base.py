@@ -6,7 +6,7 @@ Both frontends (the classic POST /build and BuildKit) use it. Nothing here depen
 from __future__ import annotations
 
 from asyncio import StreamReader, StreamWriter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from datetime import datetime
@@ -109,8 +109,8 @@ class BuildConfinement:
         return f"stack {self.stack}: {name}"
 
 
-# Takes a build's tags and the sources of its contexts. The build runs within the returned context.
-ConfineBuild = Callable[[Sequence[str], Iterable[str]], AbstractAsyncContextManager[BuildConfinement | None]]
+# Takes a build's request and the sources of its contexts. The build runs within the returned context.
+ConfineBuild = Callable[[BuildRequest, Iterable[str]], AbstractAsyncContextManager[BuildConfinement | None]]
 
 
 def preview_cache_prefix(preview_id: str) -> str:

@@ -166,8 +166,9 @@ class LLBBridgeService:
         job.attrs = dict(attrs)
         options = parse_frontend_attrs(attrs, imports)
         contexts = [source for name, source in attrs.items() if name.partition(":")[0] == "context"]
+        tagged = replace(options.request, tags=job.tags)
         try:
-            async with self._confine(job.tags, contexts) as confinement, AsyncExitStack() as stack:
+            async with self._confine(tagged, contexts) as confinement, AsyncExitStack() as stack:
                 workspace = await stack.enter_async_context(self._builder.workspace())
                 sources = await self._open_sources(job, workspace, stack, confinement)
                 async with self._builder.guard_resources():
