@@ -16,6 +16,7 @@ from aiohttp import ClientSession, web
 from common.api import http
 from common.auth import caller
 from common.identity import requests
+from common.previews import PREVIEW_GROUPS_PATH
 from common.protocol import users_api
 from common.web.dashboard import SIGN_IN_PATH
 from manager.api.users import PATH
@@ -232,3 +233,12 @@ async def test_oidc_login_is_unavailable_without_provider(tmp_path: Path) -> Non
         async with session.get(SIGN_IN_PATH) as response:
             assert await response.json() == {"address": "", "name": ""}
         assert (await Browser(session).log_in(code="x"))[0] == 503
+
+
+async def test_mapping_can_grant_a_preview_group(api: UserApi, provider: FakeOidcProvider, browser: Browser) -> None:
+    await api.call("POST", f"{PREVIEW_GROUPS_PATH}/blog", {"Domain": "preview.internal"})
+    provider.claims = {"sub": "7", "preferred_username": "ann", "groups": ["blog", "shop"]}
+
+    _, login = await browser.log_in()
+
+    assert (await browser.get_caller(login["token"]))["preview_groups"] == ["blog"]
