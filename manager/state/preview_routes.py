@@ -9,15 +9,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from common.model import PreviewGroup, PreviewGroupSpec, WebRoute
+from common.model import PreviewGroupSpec, WebRoute
 from common.model.web import TLS_OFF, TLS_PASSTHROUGH
-from manager.store.base import StoreView
 
 ROBOTS_HEADER = "X-Robots-Tag"
-
-
-def is_group_password(view: StoreView, secret_id: str) -> bool:
-    return bool(secret_id) and any(group.spec.basic_auth_secret == secret_id for group in view.all(PreviewGroup))
 
 
 def describe_route_conflict(group: PreviewGroupSpec, route: WebRoute) -> str:
@@ -53,7 +48,8 @@ def _protect_route(group: PreviewGroupSpec, route: WebRoute) -> WebRoute:
     if describe_route_conflict(group, route):  # the group has changed since the deploy
         tls = TLS_OFF if route.tls == TLS_PASSTHROUGH else route.tls
         return replace(route, tls=tls, maintenance=True)
-    if not group.basic_auth_secret:
+    # A redirect serves no content, and it also responds without TLS, where a password must not be requested.
+    if route.redirect or not group.basic_auth_secret:
         return route
 
     # The application must not learn the password, or reject it as a failed login of its own.

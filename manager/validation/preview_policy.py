@@ -19,11 +19,13 @@ from common.model.kinds import kind_noun
 from common.model.policy import DeclaredField
 from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Mount
+from common.model.web import TLS_PASSTHROUGH
 from common.previews import is_preview_hostname, preview_hostname
 from common.traefik.shared_middlewares import defined_middlewares, is_traefik_enabled
-from common.web.service_routes import own_traefik_labels, referenced_traefik_middlewares
+from common.web.service_routes import explicit_web_routes, own_traefik_labels, referenced_traefik_middlewares
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.lookup import find_object
+from manager.state.preview_routes import describe_route_conflict
 from manager.state.previews import find_group_of_stack
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import SHARED_LABEL, view_for_caller
@@ -128,6 +130,11 @@ class PreviewPolicy(ConfinementPolicy):
         for reason in self._name_violations("the name", spec.name):
             yield Violation("name", spec.name, reason)
         yield from self.struct_violations(replace(with_label_routes(spec), networks=[]))
+
+        for route in explicit_web_routes(spec):
+            if conflict := describe_route_conflict(self.group, route):
+                field = "tls" if route.tls == TLS_PASSTHROUGH else "users"
+                yield Violation(field, route, f"cannot serve {route.host_path}: {conflict}")
 
         for port in spec.endpoint_spec.ports if spec.endpoint_spec else ():
             yield Violation("ports", port, f"is not allowed to publish port {port.published_port or port.target_port}")

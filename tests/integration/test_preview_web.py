@@ -77,9 +77,9 @@ def test_routes_send_noindex_and_follow_the_password_of_the_group(shoald: Daemon
 
     run(shoald, "secret", "create", "password", "-", stdin=htpasswd("team"))
     run(shoald, "preview", "create", "pr", "--basic-auth", "password")
-    for url, status in statuses.items():
+    for url in ("https://1.pr.internal", "https://api-1.pr.internal"):
         assert NOINDEX in fetch(shoald, url, 401)
-        assert NOINDEX in fetch(shoald, url, status, "team")
+        assert NOINDEX in fetch(shoald, url, 200, "team")
     assert "authorization" not in fetch(shoald, "https://1.pr.internal", 200, "team")
     fetch(shoald, "http://www-1.pr.internal", 308)  # the password is never requested without TLS
 

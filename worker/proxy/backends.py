@@ -78,8 +78,7 @@ def render_passthrough_backend(
 
 
 def _https_redirect_rules(route: WebRoute) -> Iterator[str]:
-    """Redirect HTTP to HTTPS. A redirecting route skips this step, unless it would then request a password without TLS."""
-    if route.tls == "" and (not route.redirect or route.basic_auth_secret or route.users):
+    if route.tls == "" and not route.redirect:
         yield f"  http-request redirect prefix {HTTPS_ORIGIN} code 308 unless {_IS_HTTPS}"
 
 

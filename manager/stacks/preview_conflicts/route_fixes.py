@@ -30,8 +30,9 @@ from manager.stacks.preview_conflicts.override_file import RESET, KeyPath, Overr
 from manager.validation.confinement_policy import Violation
 from manager.validation.preview_policy import PreviewPolicy
 
-ROUTE_FIELDS = ("host", "redirect_from", "certificate", "login", "haproxy_config", "traefik_middlewares")
+ROUTE_FIELDS = ("host", "redirect_from", "certificate", "login", "users", "haproxy_config", "traefik_middlewares")
 _REMOVED_SETTINGS = ("redirect_from", "certificate", "forward_auth", "haproxy_config")
+_PASSWORD_SETTINGS = ("basic_auth_secret", "basic_auth_users", "basic_auth_header")
 _SECRET_SETTINGS = ("basic_auth_users", "request_headers")  # the error ends up in CI logs
 _PASSWORD_ADVICE = "To require a password, an admin sets the group's --basic-auth."
 _HOSTNAME = re.compile(r"[\w*.-]+")
@@ -50,6 +51,12 @@ class RouteFixer:
         self._specs = specs
         self._main = preview_hostname(policy.stack, policy.group.domain)
         self._replacements: dict[str, str] = {}
+
+        self._removed_settings = [*_REMOVED_SETTINGS]
+        self._removed_middleware_types = ["forwardauth"]
+        if policy.group.basic_auth_secret:  # it takes the place of the routes' own passwords
+            self._removed_settings += _PASSWORD_SETTINGS
+            self._removed_middleware_types.append("basicauth")
 
         routes = [route for spec in specs.values() for route in explicit_web_routes(replace(spec, traefik=True))]
         self._has_routes = bool(routes)
@@ -118,7 +125,7 @@ class RouteFixer:
         if removed or any(violation.field == "login" for violation in violations):
             self._file.notes.append(f"Service {key} loses a middleware or its forward_auth. {_PASSWORD_ADVICE}")
         for name, labels in defined_middlewares(spec.traefik_middlewares | own_traefik_labels(spec)).items():
-            if any(".forwardauth." in label.lower() for label in labels):
+            if any(f".{kind}." in label.lower() for label in labels for kind in self._removed_middleware_types):
                 removed.add(name)
 
         if spec.web:
@@ -134,7 +141,7 @@ class RouteFixer:
         elif isinstance(web, dict):
             for setting, value in self._move_route(web).items():
                 self._file.set((*path, setting), value)
-            for setting in _REMOVED_SETTINGS:
+            for setting in self._removed_settings:
                 self._file.reset((*path, setting))
         else:
             self._file.set(path, self._replace_hostnames(str(web)))
@@ -142,12 +149,13 @@ class RouteFixer:
     def _copy_route(self, key: str, route: Any) -> Any:
         if not isinstance(route, dict):
             return self._replace_hostnames(str(route))
-        for setting in filter(route.get, _SECRET_SETTINGS):
+        kept = {setting: value for setting, value in route.items() if setting not in self._removed_settings}
+        for setting in filter(kept.get, _SECRET_SETTINGS):
+            del kept[setting]
             self._file.notes.append(
                 f"Add the {setting} of service {key} again: they may be secret, so the file omits them."
             )
-        omitted = (*_REMOVED_SETTINGS, *_SECRET_SETTINGS)
-        return {setting: value for setting, value in route.items() if setting not in omitted} | self._move_route(route)
+        return kept | self._move_route(route)
 
     def _move_route(self, route: Mapping[str, Any]) -> dict[str, str]:
         return {key: self._replace_hostnames(str(route[key])) for key in ("address", "redirect") if route.get(key)}
@@ -169,7 +177,7 @@ class RouteFixer:
             return self._replace_hostnames(value)
         if label.startswith(f"{WEB_LABEL}."):
             setting = ROUTE_KEYS.current_name(label.removeprefix(f"{WEB_LABEL}.").replace("-", "_"))
-            return RESET if setting in _REMOVED_SETTINGS else value
+            return RESET if setting in self._removed_settings else value
         if _RULE_LABEL.fullmatch(label):
             return self._fix_rule(value, spec)
         if referenced_middlewares({label: value}):

@@ -127,6 +127,22 @@ async def test_override_resolves_the_conflict(manager: Api, tmp_path: Path, sett
     await resolve(manager, tmp_path, web_project(settings, objects))
 
 
+@pytest.mark.parametrize("form", ["{}", "[{}]"])
+async def test_override_replaces_a_password_with_that_of_the_group(manager: Api, tmp_path: Path, form: str) -> None:
+    account = "team:$2y$05$" + "a" * 53
+    await manager.post("/secrets/create", {"Name": "reviewers", "Data": account.encode()})
+    await change_group(manager, BasicAuthSecret="reviewers")
+    escaped = account.replace("$", "$$")
+    route = form.format(f"{{address: '$SHOAL_PREVIEW_HOST:80', basic_auth_users: ['{escaped}']}}")
+    assert "own password" in await resolve(manager, tmp_path, web_project(f"x-shoal: {{web: {route}}}"))
+
+
+async def test_tls_passthrough_is_rejected(manager: Api, tmp_path: Path) -> None:
+    text = web_project("x-shoal: {web: {address: '$SHOAL_PREVIEW_HOST:443', tls: passthrough}}")
+    _, message = await manager.expect_error("POST", PREVIEW_PATH, load_request(tmp_path, 42, text))
+    assert "TLS passthrough" in message
+
+
 async def test_one_error_covers_all_services_and_objects(manager: Api, tmp_path: Path) -> None:
     text = """
 services:
