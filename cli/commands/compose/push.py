@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 
 import click
 
@@ -24,7 +24,6 @@ from cli.stack.build.images import (
     gets_compose_tags,
     has_local_image,
     pin_image,
-    tag_image,
     target_image_name,
 )
 from cli.stack.build.inputs import BuildInputs
@@ -136,30 +135,17 @@ def push_builds(
 
 def _push_as(node: DeployTargetNode, image: Image, published: str, *, quiet: bool) -> None:
     """Leave the node's tag alone, because tasks with `pull_policy: missing` run the image that it names."""
+    if not node.accepts_push_source:
+        raise CliError(f"cannot push {published}: `compose push` requires a newer daemon, so upgrade the node")
+
     source = _ensure_local(node, image, quiet=quiet)
     reference = parse_reference(published).with_default_tag()
     repository, tag = split_image_reference(str(reference))
     # The node can delete its copy like any other build, but the built-in registry must keep what a user has pushed.
     query = {"tag": tag, "source": source, "collectible": reference.domain != node.registry}
     path = image_api_path(repository, "push")
-    tagging = nullcontext() if node.accepts_push_source else _tagged_temporarily(node, source, str(reference))
-    with tagging, node.client.stream("POST", path, query=query, headers=image_auth_headers(repository)) as response:
+    with node.client.stream("POST", path, query=query, headers=image_auth_headers(repository)) as response:
         print_progress_messages(response.iter_json(), quiet=quiet)
-
-
-@contextmanager
-def _tagged_temporarily(node: DeployTargetNode, source: str, name: str) -> Iterator[None]:
-    """Nodes of 0.5.0 and earlier push only their own tags."""
-    client = node.client
-    previous = client.get(image_api_path(name, "json")) if has_local_image(node, name) else None
-    tag_image(client, source, name)
-    try:
-        yield
-    finally:
-        if previous:
-            tag_image(client, previous["Id"], name)
-        else:
-            client.delete(image_api_path(name), noprune=True)
 
 
 @contextmanager

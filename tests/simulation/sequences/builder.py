@@ -66,7 +66,7 @@ class SimulatedBuilder:
     async def _push(self, request: web.Request) -> web.Response:
         repository = request.match_info["name"]
         tagged = f"{repository}:{request.query['tag']}"
-        digest = self._local[tagged]
+        digest = self._local[request.query.get("source", tagged)]
         if repository.startswith(OUTSIDE_REGISTRY):
             return http.json_response({"status": f"published {digest}"})
 

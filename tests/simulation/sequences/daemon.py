@@ -27,7 +27,7 @@ from tests.simulation.sequences.world import NODES, VAULT, World
 INFO = {
     "Name": NODES[0],
     "Swarm": {"NodeID": NODES[0], "Nodes": len(NODES), "ControlAvailable": True},
-    "RegistryConfig": {"Asks": True, "Own": "localhost:5000"},
+    "RegistryConfig": {"AcceptsPushSource": True, "Asks": True, "Own": "localhost:5000"},
 }
 
 
