@@ -51,5 +51,6 @@ CORRECTIONS = {
     "renewed-volume": Correction("Development nodes", "rows", "empty", is_development=True),
     "store": Correction("`store` setting", "no services", "store_web", scenario=_restart_with_empty_store),
     "restored-cache": Correction("Copied checkouts", "sample", "secret"),
+    "abort-after-migration": Correction("Aborting `up SERVICE`", "exit code 0", "exit code 3"),
     "hidden-logs": Correction("Hidden logs", "quiet test", "test"),
 }
