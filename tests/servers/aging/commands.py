@@ -61,6 +61,7 @@ READ_ONLY_COMMANDS = (
     "node rebalance --dry-run",
     "node stats",
     "notify ls",
+    "preview ls",
     "plan",
     "ps --all --cluster",
     "registry credentials",
