@@ -104,6 +104,8 @@ class BuildCacheMounts:
                 yield self._open(name, id, owner, mode, kind)
         finally:
             self._refcounts[name] -= 1
+            if not self._refcounts[name]:
+                del self._refcounts[name]
             self._unmeasured.add(name)
             if kind == LOCAL_SOURCE_KIND and not self.is_in_use(name):
                 self._remove_if_empty(name)

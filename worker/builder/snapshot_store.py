@@ -97,7 +97,7 @@ class BuildSnapshotStore:
         self._pin_counts.update(ids)
 
     def unpin(self, ids: Iterable[str]) -> None:
-        self._pin_counts.subtract(ids)
+        self._pin_counts -= Counter(ids)  # drops the IDs that reach zero
 
     def is_pinned(self, id: str) -> bool:
         return self._pin_counts[id] > 0

@@ -19,7 +19,7 @@ class GcPinSet:
         self._counts.update(names)
 
     def release(self) -> None:
-        self._counts.subtract(self._pinned)
+        self._counts -= Counter(self._pinned)  # in place, and drops the names that reach zero
         self._pinned.clear()
 
 

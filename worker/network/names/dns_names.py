@@ -50,6 +50,11 @@ class DnsNameTable:
             self._owners.get(endpoint.network_id, {}).pop(address, None)
             self._mark_dirty(endpoint.network_id, "owners", address)
 
+        if not names:
+            self._containers.pop(endpoint.network_id, None)
+        if not self._owners.get(endpoint.network_id):
+            self._owners.pop(endpoint.network_id, None)
+
     def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:
         layer: RecordLayer = {}
         for endpoint in endpoints:
