@@ -76,6 +76,7 @@ BENCHMARKS = (
     "remote_up",
     "follow",
     "one_off",
+    "previews",
     "web",
     "many_routes",
     "web_posts",
@@ -93,7 +94,9 @@ def main(arguments: Sequence[str]) -> int:
         print(f"bench/run requires {', '.join(absent)}: run `packaging/setup bench` first.", file=sys.stderr)
         return 1
     log_to_stderr()
-    sizes = {name: value for name in ("nodes", "tasks", "megabytes") if (value := getattr(given, name)) is not None}
+    sizes = {
+        name: value for name in ("nodes", "tasks", "megabytes", "cycles") if (value := getattr(given, name)) is not None
+    }
     format_figure = format_json_line if given.json else format_table_row
     for number in _STOP_SIGNALS:
         signal.signal(number, _exit_after_cleanup)
@@ -132,4 +135,5 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--nodes", type=int, help="Number of simulated nodes")
     parser.add_argument("--tasks", type=int, help="Number of simulated tasks")
     parser.add_argument("--megabytes", type=int, help="Size of the database of server_move")
+    parser.add_argument("--cycles", type=int, help="Number of previews to create and remove")
     return parser
