@@ -52,5 +52,7 @@ CORRECTIONS = {
     "store": Correction("`store` setting", "no services", "store_web", scenario=_restart_with_empty_store),
     "restored-cache": Correction("Copied checkouts", "sample", "secret"),
     "abort-after-migration": Correction("Aborting `up SERVICE`", "exit code 0", "exit code 3"),
+    "exec-variable": Correction("Variables without a value", "empty", "unset"),
+    "start-dependencies": Correction("Stopped dependencies", "stopped", "running"),
     "hidden-logs": Correction("Hidden logs", "quiet test", "test"),
 }
