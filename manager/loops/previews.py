@@ -23,14 +23,15 @@ from common.model import (
     PreviewGroup,
     RegistryBlob,
     RegistryManifest,
+    Service,
     SlotPin,
     Stack,
     StackVariables,
     Volume,
 )
+from common.model.service import StopProgress
 from common.preview_data import build_removal_request, read_preview_id, removal_request_id
 from manager.loops.base import Requeue
-from manager.loops.reaper import service_removal_changes
 from manager.registry.garbage_collection import is_unreferenced, reachable_manifest_ids
 from manager.registry.mutations import delete_manifests
 from manager.state.preview_objects import (
@@ -47,6 +48,7 @@ from manager.state.preview_volumes import without_preview_volumes
 from manager.state.previews import find_preview_group, preview_expiry
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 
+STOP_TIMEOUT = 10  # seconds until SIGKILL; a longer grace period would protect data that is about to be deleted
 NODE_CONFIRMATION_TIMEOUT = timedelta(seconds=30)  # for connected nodes; the others are not awaited
 BLOCKER_POLL_INTERVAL = timedelta(seconds=10)
 REGISTRY_BATCH_SIZE = 100  # manifests or blobs per repository and commit
@@ -59,7 +61,7 @@ class PreviewRemovalLoop:
 
     name = "previews"
     serial = True
-    kinds = (Preview, PreviewGroup, Node)
+    kinds = (Preview, PreviewGroup, Service, Node)
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         match change.object:
@@ -67,6 +69,8 @@ class PreviewRemovalLoop:
                 return (id,)
             case PreviewGroup() as group:
                 return (_GROUP_PREFIX + group.spec.name,)
+            case Service() if change.after is None:
+                return (_REMOVING,)
             case Node() if _relevant_node_fields(change.before) != _relevant_node_fields(change.after):
                 return (_REMOVING,)
         return ()
@@ -86,7 +90,12 @@ class PreviewRemovalLoop:
         if not preview.pending_delete:
             return [_expire(view, preview)]
 
-        for step in (_remove_services, _delete_stack_objects, _delete_images, _delete_volumes):
+        if changes := [*_remove_services(view, preview)]:
+            return [PutObject(preview), *changes]
+        if find_preview_services(view, preview.spec.name):
+            return []  # the reaper deletes each one when its tasks have exited
+
+        for step in (_delete_stack_objects, _delete_images, _delete_volumes):
             if changes := [*step(view, preview)]:
                 return [PutObject(preview), *changes]
         return [*_delete_record(view, preview)]
@@ -106,7 +115,10 @@ def _expire(view: StoreView, preview: Preview) -> Change | Requeue:
 def _remove_services(view: StoreView, preview: Preview) -> Iterator[Change]:
     """Remove the services and their revisions, so that any remaining reference comes from outside the preview."""
     for service in find_preview_services(view, preview.spec.name):
-        yield from service_removal_changes(view, service)
+        has_other_timeout = service.stop is not None and service.stop.timeout != STOP_TIMEOUT
+        if not service.pending_delete or has_other_timeout:
+            stop = StopProgress(timeout=STOP_TIMEOUT)
+            yield PutObject(replace(service, pending_delete=True, stopped=True, stop=stop))
     yield from map(DeleteObject, view.find(Stack, "name", preview.spec.name))
 
 

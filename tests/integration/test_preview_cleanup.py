@@ -86,3 +86,12 @@ def test_production_keeps_a_previews_image(shoald: Daemon, tmp_path: Path) -> No
 
     shoald.docker("service", "rm", "promoted")
     until(lambda: not shoald.call_api(PREVIEWS_PATH), "the removal finishes")
+
+
+def test_removal_does_not_wait_for_a_long_grace_period(shoald: Daemon, tmp_path: Path) -> None:
+    up = write_project(tmp_path, "")
+    (tmp_path / "compose.yaml").write_text(COMPOSE_FILE.replace("stop_signal: SIGKILL", "stop_grace_period: 1h"))
+    run_shoal(shoald, *up, "shop-pr-4")
+    run_shoal(shoald, "preview", "rm", "shop-pr-4")
+    assert "shop-pr-4" not in shoald.docker("ps", "-a")
+    assert "shop-pr-4" not in shoald.docker("volume", "ls")
