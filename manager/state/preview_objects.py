@@ -26,10 +26,9 @@ from common.model import (
     VolumePlacement,
 )
 from common.preview_data import has_stack_prefix, repository_of
-from common.previews import iter_preview_prefixes
 from common.specs.project_mounts import mounted_images
 from common.text.image_reference import parse_reference
-from manager.state.previews import find_preview
+from manager.state.previews import find_preview, find_reserving_preview
 from manager.state.references import (
     Reference,
     ReferenceReason,
@@ -127,15 +126,19 @@ def find_manifest_references(view: StoreView, manifest: RegistryManifest) -> lis
 def is_image_name_kept(view: StoreView, name: str, removed_preview_id: str) -> bool:
     """Return whether a node keeps an image ID, or a name in a removed preview's repositories.
 
-    If a newer preview has taken over the repositories, its own removal deletes their images.
+    If a newer preview has taken over the repositories, its own removal deletes their images. Without the group, any stack can
+    have taken them.
     """
     if name.removeprefix("sha256:").isalnum():
         return bool(find_references(view, "image", name))
 
     reference = parse_reference(name)
     repository = repository_of(reference)
-    owners = (find_preview(view, prefix.stack) for prefix in iter_preview_prefixes(repository))
-    if any(owner and owner.id != removed_preview_id for owner in owners):
+    stack = find_reserving_preview(view, repository)
+    if not stack:
+        return True
+    owner = find_preview(view, stack)
+    if owner and owner.id != removed_preview_id:
         return True
     if reference.digest:
         return bool(_find_digest_references(view, repository, reference.digest))

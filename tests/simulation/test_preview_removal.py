@@ -273,3 +273,8 @@ def test_late_node_keeps_the_image_names_of_a_reopened_preview(cluster: Simulati
     id = register(cluster)
     assert is_image_name_kept(cluster.view, name, "former")
     assert not is_image_name_kept(cluster.view, name, id)
+
+
+def test_late_node_keeps_the_image_names_that_a_removed_group_has_released(cluster: Simulation) -> None:
+    cluster.commit(DeleteObject(get(cluster, PreviewGroup, "group")))
+    assert is_image_name_kept(cluster.view, f"docker.io/library/{STACK}-web:latest", "former")
