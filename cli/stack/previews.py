@@ -51,9 +51,9 @@ def register_preview(client: DaemonClient, project: ComposeProject) -> str:
 
 
 def check_preview_not_removed(client: DaemonClient, stack: str, preview_id: str) -> None:
-    """Raise CliError if the pull request was closed during the build, because the commit would create the preview again."""
+    """Raise CliError if the pull request was closed during the build, because a push or commit would create the preview again."""
     preview = _find_preview(client, stack)
-    if preview is None or preview["ID"] != preview_id:
+    if preview is None or preview["ID"] != preview_id or preview["IsRemoving"]:
         raise CliError(f"preview {stack} was removed during the build: to create it again, repeat the command")
 
 

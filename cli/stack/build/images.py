@@ -25,7 +25,7 @@ from cli.stack.build.plan import ImagePlan, ProjectImages
 from cli.stack.checkout.shared_images import built_image_name, find_image_building_services, find_required_builders
 from cli.stack.commit.request import validate_project
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.previews import register_preview
+from cli.stack.previews import check_preview_not_removed, register_preview
 from common.compose.errors import ComposeError
 from common.compose.images import UNBUILT_DIGEST
 from common.compose.names import is_stack_repository
@@ -63,10 +63,10 @@ def build_project_images(
     unbuilt = {name: (image, "") for name, image in images.items() if name not in shared}
     unbuilt |= name_unbuilt_images(node, project, builds)
     validate_project(node, project, unbuilt)
-    register_preview(node.client, project)
+    preview_id = register_preview(node.client, project)
 
     images |= {name: pin_image(*result) for name, result in results.items()}
-    builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images)
+    builder = _ProjectBuilder(node, project, lines, inputs or BuildInputs(project, builds), images, preview_id)
     for name, build in pending.items():
         results[name] = builder.build_and_publish(name, build)
     lines.finish()
@@ -111,6 +111,7 @@ class _ProjectBuilder:
     lines: StatusLines
     inputs: BuildInputs
     images: dict[str, str]
+    preview_id: str
 
     def __post_init__(self) -> None:
         self._built: list[tuple[ServiceImageBuild, str, str]] = []  # each distinct build, its image ID and service
@@ -119,6 +120,8 @@ class _ProjectBuilder:
     def build_and_publish(self, name: str, build: ServiceImageBuild) -> tuple[str, str]:
         image = target_image_name(self.node, self.project, name)
         id = self._build_once(name, build.with_context_images(self.images), image)
+        if self.preview_id:
+            check_preview_not_removed(self.node.client, self.project.name, self.preview_id)
         if (image, id) not in self._published:
             self._published[image, id] = self._publish(name, image, id)
         result = self._published[image, id]

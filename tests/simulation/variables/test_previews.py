@@ -242,6 +242,20 @@ def test_removal_during_the_build_stops_the_deploy(laptop: Checkout) -> None:
     assert laptop.cluster.get(PREVIEWS_PATH) == []
 
 
+def test_image_of_a_removed_preview_is_not_pushed(laptop: Checkout) -> None:
+    def remove_during_build(*_: object) -> str:
+        start_removal(laptop)
+        laptop.cluster.wait(60)
+        return "id"
+
+    laptop.write(project("build: .") | DOCKERFILE)
+    with (
+        patch("cli.stack.build.images._ProjectBuilder._build", remove_during_build),
+        patch("cli.stack.build.images._ProjectBuilder._publish", side_effect=AssertionError("it would register again")),
+    ):
+        assert "was removed during the build" in laptop.shoal(UP, 1)
+
+
 def test_config_files_need_not_be_committed(laptop: Checkout) -> None:
     laptop.write(project("configs: [used]", "configs: {used: {file: conf}, unused: {file: conf}}") | {"conf": "1"})
     assert "Ignoring" not in laptop.shoal(UP)
