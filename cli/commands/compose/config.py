@@ -153,8 +153,7 @@ def _list_requested(
     if flags.volumes:
         return compose["volumes"]
     if flags.networks:
-        implicit = find_used_resources(selected.values(), "networks") & {"default"}
-        return sorted({*compose["networks"], *implicit})
+        return sorted(find_used_resources(selected.values(), "networks"))
     if flags.images:
         return [service.get("image") or built_image_name(project, name) for name, service in selected.items()]
     if flags.profiles:

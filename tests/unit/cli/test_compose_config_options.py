@@ -54,6 +54,12 @@ def test_names_are_listed(line: str, expected: str, config: Config, daemon: Fake
     assert not daemon.lines
 
 
+def test_networks_that_no_enabled_service_uses_are_not_listed(config: Config) -> None:
+    services = {"web": {"image": "web"}, "debug": {"image": "debug", "profiles": ["debug"], "networks": ["back"]}}
+    Path("compose.yaml").write_text(json.dumps({"services": services, "networks": {"back": {}, "unused": {}}}))
+    assert config("--networks") == "default\n"
+
+
 def test_environment_includes_the_env_file(config: Config) -> None:
     assert {"TAG=16", "COMPOSE_PROJECT_NAME=shop"} <= set(config("--environment").splitlines())
 
