@@ -93,7 +93,8 @@ class PreviewRemovalLoop:
         if changes := [*_remove_services(view, preview)]:
             return [PutObject(preview), *changes]
         if find_preview_services(view, preview.spec.name):
-            return []  # the reaper deletes each one when its tasks have exited
+            # The reaper deletes each one when its tasks have exited.
+            return [Requeue(preview.id, view.now + BLOCKER_POLL_INTERVAL)]
 
         for step in (_delete_stack_objects, _delete_images, _delete_volumes):
             if changes := [*step(view, preview)]:
@@ -119,6 +120,8 @@ def _remove_services(view: StoreView, preview: Preview) -> Iterator[Change]:
         if not service.pending_delete or has_other_timeout:
             stop = StopProgress(timeout=STOP_TIMEOUT)
             yield PutObject(replace(service, pending_delete=True, stopped=True, stop=stop))
+        elif service.stop and service.stop.kill_at and view.now >= service.stop.kill_at + NODE_CONFIRMATION_TIMEOUT:
+            yield PutObject(replace(service, stop=None))  # the reaper then no longer waits for its tasks
     yield from map(DeleteObject, view.find(Stack, "name", preview.spec.name))
 
 

@@ -205,6 +205,14 @@ def test_record_waits_only_briefly_for_a_connected_node(cluster: Simulation) -> 
     assert cluster.view.count(Volume) == 1
 
 
+def test_removal_finishes_if_a_task_never_exits(cluster: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
+    id = deploy(cluster)
+    monkeypatch.setattr(cluster, "step", lambda task: False)
+    update(cluster, Preview, id, pending_delete=True)
+    cluster.advance(90)
+    assert not get(cluster, Preview, id)
+
+
 def test_reopened_preview_ignores_the_data_on_an_absent_node(cluster: Simulation) -> None:
     id = deploy(cluster)
     copies = {VOLUME: [VolumeCopy(lineage="old", epoch=1)]}
