@@ -94,7 +94,10 @@ class Finder:
 
     @cached_property
     def _has_routes(self) -> bool:
-        return bool(self._view.sizes(Service, "web"))
+        """Whether a service outside previews has a route."""
+        view = self._view
+        routed = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
+        return any(not find_subject_preview(view, service) for service in routed)
 
 
 def create_finder(context: Context, view: StoreView) -> Finder:

@@ -141,7 +141,7 @@ class PreviewPolicy(ConfinementPolicy):
 
         # A Traefik that reads the Docker socket merges or drops production's routers if a preview repeats their names.
         labels = own_traefik_labels(spec)
-        if labels and is_traefik_enabled(labels) and not spec.traefik:
+        if labels and is_traefik_enabled(labels) and (not spec.traefik or self._has_other_proxy()):
             yield Violation(
                 "traefik", True, "is not allowed to have Traefik labels, which production's Traefik would read"
             )
@@ -184,6 +184,10 @@ class PreviewPolicy(ConfinementPolicy):
     def is_own_hostname(self, name: str) -> bool:
         is_private = is_hostname_granted(name, private_hostname_patterns([self.stack]))
         return is_private or is_preview_hostname(name, self.stack, self.group.domain)
+
+    def _has_other_proxy(self) -> bool:
+        """Return whether a service publishes the web ports, as Traefik does until a migration to Shoal's proxy is complete."""
+        return any(self._view.find(Service, "port", port) for port in ("80/tcp", "443/tcp"))
 
     def _is_group_network(self, attachment: NetworkAttachmentConfig) -> bool:
         network = find_object(self._visible, Network, attachment.target)

@@ -109,7 +109,7 @@ class RouteFixer:
 
         spec = self._specs[key]
         routes = [route for route in traefik_routes(spec).routes if not route.redirect and not route.maintenance]
-        if not routes or explicit_web_routes(spec):
+        if not routes or explicit_web_routes(replace(spec, traefik=False)):
             return
         self._file.set(("services", key, EXTENSION_KEY, "web"), [*map(self._format_address, routes)])
         self._file.notes.append(f"These routes replace Traefik's routers, without middlewares. {_PASSWORD_ADVICE}")
@@ -130,6 +130,8 @@ class RouteFixer:
 
         if spec.web:
             self._fix_extension(key)
+        if any(violation.field == "traefik" for violation in violations):
+            return  # `replace_traefik_routers` disables the labels
         self._fix_labels(("services", key, "labels"), spec, removed)
         self._fix_labels(("services", key, "deploy", "labels"), spec, removed)
 

@@ -10,7 +10,7 @@ from common.auth.caller import Caller
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import load_compose
 from common.composefile.normalize import normalize_project
-from common.model import Cluster, Service
+from common.model import Cluster, Node, Service
 from common.web.service_routes import explicit_web_routes, own_traefik_labels
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, forwarded_headers
@@ -22,7 +22,7 @@ from tests.harness.preview_admission import (
     find_service,
     set_up_shop,
 )
-from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.api import NODE, Api
 
 ROUTER = "traefik.http.routers.web"
 SETTINGS = """
@@ -212,9 +212,15 @@ async def test_override_adds_a_route_if_no_port_has_an_automatic_one(manager: Ap
 
 
 @pytest.mark.parametrize("settings", ["labels: LABELS", "deploy: {labels: LABELS}"])
-async def test_preview_is_hidden_from_the_traefik_of_production(manager: Api, tmp_path: Path, settings: str) -> None:
+@pytest.mark.parametrize("is_migrating", [False, True])
+async def test_preview_is_hidden_from_the_traefik_of_production(
+    manager: Api, tmp_path: Path, settings: str, is_migrating: bool
+) -> None:
+    if is_migrating:
+        traefik = {"image": "busybox", "ports": ["80:80"]}
+        await manager.post(f"{STACKS}/edge", deploy_request({"services": {"traefik": traefik}}))
     (cluster,) = manager.store.view().all(Cluster)
-    await manager.store.commit([PutObject(replace(cluster, web=replace(cluster.web, traefik=False)))])
+    await manager.store.commit([PutObject(replace(cluster, web=replace(cluster.web, traefik=is_migrating)))])
     labels = [
         "traefik.enable=true",
         f"{ROUTER}.rule=Host(`shop.internal`) && PathPrefix(`/api`)",
@@ -229,3 +235,18 @@ async def test_route_of_a_preview_leaves_port_80_to_production(manager: Api, tmp
     await resolve(manager, tmp_path, web_project("ports: ['80:80']"))
     proxy = {"image": "busybox", "ports": ["80:80"]}
     await manager.post(f"{STACKS}/edge", deploy_request({"services": {"proxy": proxy}}))
+
+
+async def test_proxy_that_only_previews_need_is_no_problem_of_the_cluster(manager: Api, tmp_path: Path) -> None:
+    await resolve(manager, tmp_path, web_project("ports: ['80:80']"))
+    await manager.call("DELETE", f"{STACKS}/shop")
+    node = manager.store.view().get(Node, NODE)
+    description = replace(node.description, proxy_error="port 80 is taken")
+    await manager.store.commit(
+        [PutObject(replace(node, description=description, status=replace(node.status, state="ready")))]
+    )
+    assert "port 80 is taken" not in str((await manager.get("/shoal/v1/cluster/status"))["Problems"])
+
+    blog = {"image": "busybox", "x-shoal": {"web": "blog.internal:80"}}
+    await manager.post(f"{STACKS}/blog", deploy_request({"services": {"web": blog}}))
+    assert "port 80 is taken" in str((await manager.get("/shoal/v1/cluster/status"))["Problems"])
