@@ -95,3 +95,11 @@ def test_removal_does_not_wait_for_a_long_grace_period(shoald: Daemon, tmp_path:
     run_shoal(shoald, "preview", "rm", "shop-pr-4")
     assert "shop-pr-4" not in shoald.docker("ps", "-a")
     assert "shop-pr-4" not in shoald.docker("volume", "ls")
+
+
+def test_removal_keeps_a_local_tag_that_predates_the_group(shoald: Daemon, tmp_path: Path) -> None:
+    shoald.docker("tag", "busybox", "blog-pr-4-backup:v1")
+    run_shoal(shoald, "preview", "create", "blog-pr", "--domain", "blog.internal")
+    run_shoal(shoald, *write_project(tmp_path, ""), "blog-pr-4")
+    run_shoal(shoald, "preview", "rm", "blog-pr-4")
+    assert "blog-pr-4-backup" in shoald.docker("images")

@@ -49,11 +49,15 @@ class PreviewImageRemover:
 
     def _find_names(self, stored: StoredImage, stack: str) -> list[ImageReference]:
         names = self.images.components.catalog.references(stored.id)
-        return [name for name in names if is_stack_repository(repository_of(name), stack) and self._is_local(name)]
+        matching = [name for name in names if is_stack_repository(repository_of(name), stack)]
+        return [name for name in matching if self._is_from_preview(stored, name)]
 
-    def _is_local(self, name: ImageReference) -> bool:
-        """Return whether the name has the cluster's registry, or none."""
-        return self.is_cluster_registry(name.domain) or parse_reference(name.path).domain == name.domain
+    def _is_from_preview(self, stored: StoredImage, name: ImageReference) -> bool:
+        """A group reserves repositories only in the cluster's registry, so a name without a registry can predate the group."""
+        if self.is_cluster_registry(name.domain):
+            return True
+        has_no_registry = parse_reference(name.path).domain == name.domain
+        return has_no_registry and bool(stored.record.preview_id)
 
     def _remove_names(self, stored: StoredImage, names: list[ImageReference]) -> None:
         catalog = self.images.components.catalog
