@@ -2,6 +2,7 @@
 
 import argparse
 import math
+import signal
 import sys
 import time
 from collections import Counter
@@ -11,11 +12,14 @@ from pathlib import Path
 
 from tests.comparison.differences import DIFFERENCES_BY_NAME
 from tests.comparison.generate import generate_steps
-from tests.comparison.runner import Outcome, SequenceRunner, run_steps, shrink_failure, split_steps
+from tests.comparison.runner import Outcome, run_steps, shrink_failure, split_steps
+from tests.comparison.scripts.generate import generate_script_steps
+from tests.comparison.scripts.runner import ScriptRunner
+from tests.comparison.scripts.targets import start_script_targets
 from tests.comparison.swarm.generate import generate_swarm_steps
 from tests.comparison.swarm.runner import SwarmRunner
 from tests.comparison.swarm.targets import start_swarm_targets
-from tests.comparison.targets import Target, start_targets
+from tests.comparison.targets import Target
 from tests.harness.conda import install_package
 
 
@@ -34,11 +38,17 @@ def parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def generate_compose_steps(seed: int, length: int) -> list[str]:
+    if seed % 3 == 0:
+        return generate_script_steps(seed, length)
+    return generate_steps(seed, length)
+
+
 def list_sequences(options: argparse.Namespace) -> dict[str, list[str]]:
     if options.replay:
         return {f"replay {number}": split_steps(steps) for number, steps in enumerate(options.replay, 1)}
     seeds = range(options.seed, options.seed + math.ceil(options.steps / options.length))
-    generate = generate_swarm_steps if options.swarm else generate_steps
+    generate = generate_swarm_steps if options.swarm else generate_compose_steps
     return {f"seed {seed}": generate(seed, options.length) for seed in seeds}
 
 
@@ -47,7 +57,7 @@ def check_sequence(targets: list[Target], options: argparse.Namespace, title: st
         if options.verbose:
             print(f"{title}: {text}", flush=True)
 
-    runner_type = SwarmRunner if options.swarm else SequenceRunner
+    runner_type = SwarmRunner if options.swarm else ScriptRunner
     outcome = run_steps(targets, steps, log, runner_type)
     print(f"{title}: {outcome.describe_failure() if outcome.error else 'ok'}", flush=True)
     if outcome.error and options.shrink:
@@ -66,13 +76,14 @@ def print_counts(outcomes: list[Outcome], *, is_swarm: bool) -> None:
 
 
 def main() -> int:
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # or the commands of a background job would ignore Ctrl-C
     options = parse_arguments()
     sequences = list_sequences(options)
     if options.swarm:
         daemons = start_swarm_targets(options.release)
     else:
         compose = options.compose or install_package("docker-compose") / "bin/docker-compose"
-        daemons = start_targets(compose, options.release)
+        daemons = start_script_targets(compose, options.release)
     start = time.monotonic()
     with daemons as targets, ThreadPoolExecutor(options.jobs) as pool:
         outcomes = list(pool.map(partial(check_sequence, targets, options), sequences, sequences.values()))

@@ -25,7 +25,7 @@ class Command:
         return self.is_in_project(service) and service not in self.defined
 
     def describe_kind(self) -> str:
-        words = [self.verb, *sorted(self.flags)]
+        words = [self.verb, *sorted({flag.partition("=")[0] for flag in self.flags})]
         if self.named:
             words.append("SERVICE")
         return " ".join(words)

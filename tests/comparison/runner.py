@@ -22,7 +22,7 @@ from worker.agent.volume_removal import RETRY_DELAY
 
 # Nodes delete anonymous volumes after the command has returned. There is no event to wait for if they rightly delete nothing.
 DELETION_WINDOW = 2 * RETRY_DELAY
-DEVELOPMENT_STEPS = ("edit share", "edit bridge", "edit internal", "halt")  # other nodes leave the sequence
+DEVELOPMENT_STEPS = ("edit share", "edit bridge", "edit internal", "halt", "development")  # other nodes leave
 RESTART_WINDOW = 2  # seconds in which a node would replace a stopped container
 SETTLE_TIMEOUT = 5  # seconds for a node to finish in the background, on an idle machine
 ORACLE_FAILURES = {

@@ -29,6 +29,7 @@ class Result:
     code: int = 0
     output: str = ""
     refusal: str = ""  # the output of a first attempt, which asked for --yes
+    stdout: str = ""
 
 
 @dataclass
@@ -78,6 +79,7 @@ class Target:
         self.engine = engine
         self.checkouts = engine.directory / "checkouts"
         self.checkouts.mkdir()
+        self.registry_data: Path | None = None
         self._command = command
 
     def start(self) -> None:
@@ -90,7 +92,7 @@ class Target:
     def _start_daemon(self) -> None:
         self.engine.start(env={"GOMAXPROCS": "1"})
 
-    def run(self, project: str, arguments: Sequence[str]) -> Result:
+    def start_command(self, project: str, arguments: Sequence[str]) -> subprocess.Popen:
         environment = {
             "PATH": os.environ["PATH"],
             "HOME": str(self.checkouts / f"{project}-home"),
@@ -98,7 +100,7 @@ class Target:
             "GOMAXPROCS": "1",
             "GOGC": "off",
         }
-        with warm.Popen(
+        return warm.Popen(
             self.engine.inside(*self._command, *arguments),
             cwd=self.checkouts / project,
             env=environment,
@@ -106,13 +108,16 @@ class Target:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-        ) as process:
+        )
+
+    def run(self, project: str, arguments: Sequence[str]) -> Result:
+        with self.start_command(project, arguments) as process:
             try:
                 outputs = process.communicate(timeout=COMMAND_TIMEOUT)
             except subprocess.TimeoutExpired:
                 process.kill()
                 outputs = process.communicate()
-        return Result(process.returncode, "".join(outputs))
+        return Result(process.returncode, "".join(outputs), stdout=outputs[0])
 
     def ensure_network(self, name: str) -> None:
         if not self._list("/networks", name):
