@@ -119,7 +119,8 @@ class StatusReport:
         previews = self._status.get("Previews")
         if not previews or not previews["Count"]:
             return []
-        failing = {problem["Stack"] for problem in previews["Problems"] if not problem["InProgress"]}
+        failures = [problem for problem in previews["Problems"] if not problem.get("InProgress")]
+        failing = {stack for problem in failures if (stack := problem.get("Stack"))}
         if not failing:
             return [f"Previews: {previews['Count']} (see `shoal preview ls`)"]
         return [f"Previews: {previews['Count']}, {len(failing)} with problems (see `shoal status -p {min(failing)}`)"]

@@ -122,14 +122,8 @@ class SubscriptionIndex:
         if isinstance(change.object, Task):  # by far the most common case
             self._mark_task(view, change)
             return
-        for id in proxy_config.affected_proxy_object_ids(change):
-            if id == proxy_config.SETTINGS_ID:
-                self._proxy_settings.clear()
-            for subscriber in self._nodes.values():
-                subscriber.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
-        for name in backup_targets.affected_backup_targets(view, change):
-            for subscriber in self._nodes.values():
-                subscriber.mark_dirty("targets", name)
+        self._mark_proxy_objects(change)
+        self._mark_backup_targets(view, change)
         match change.object:
             case Service():
                 self._mark_service(view, change)
@@ -157,6 +151,18 @@ class SubscriptionIndex:
             case ClusterCredentials():
                 for id in registry_auth.services_using_credentials(view, change.object):
                     self._mark_credentials(view, id)
+
+    def _mark_proxy_objects(self, change: ObjectChange) -> None:
+        for id in proxy_config.affected_proxy_object_ids(change):
+            if id == proxy_config.SETTINGS_ID:
+                self._proxy_settings.clear()
+            for subscriber in self._nodes.values():
+                subscriber.mark_dirty("web" if id == proxy_config.SETTINGS_ID else "certificates", id)
+
+    def _mark_backup_targets(self, view: StoreView, change: ObjectChange) -> None:
+        for name in backup_targets.affected_backup_targets(view, change):
+            for subscriber in self._nodes.values():
+                subscriber.mark_dirty("targets", name)
 
     def _mark_task(self, view: StoreView, change: ObjectChange) -> None:
         before, after = change.as_tasks()

@@ -42,7 +42,7 @@ MAX_NUMBER_LENGTH = 20  # digits
 
 def with_preview_records(view: StoreView, changes: Sequence[Change]) -> Sequence[Change]:
     """Add the records of the previews that the changes add to. Raises Conflict and InvalidArgument."""
-    if not view.count(PreviewGroup):
+    if not changes or not view.count(PreviewGroup):
         return changes
 
     is_deploy_by_stack: dict[str, bool] = {}

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from common.protocol.content_transfer import PREFIX_SIZE
+from tests.harness.build_node import FOREIGN, BuildNode
 from tests.harness.daemon import daemon
 from tests.harness.images import busybox_archive
 from tests.harness.plugins import DockerCli, requires_plugin
 from tests.harness.wait import until
-from tests.integration.test_roles_build import FOREIGN, BuildNode
 
 REGISTRY = "localhost:5000"
 OWN = f"{REGISTRY}/shop-pr-1/web"

@@ -11,8 +11,8 @@ import pytest
 
 from tests.harness.daemon import Daemon
 from tests.harness.pebble import pebble
+from tests.harness.served_certificate import served_certificate
 from tests.harness.wait import until
-from tests.integration.test_web_certificates import served_certificate
 
 pytestmark = pytest.mark.usefixtures("services")
 

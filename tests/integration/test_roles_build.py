@@ -9,19 +9,20 @@ import sys
 import tarfile
 from collections.abc import Iterator
 from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 
 from common.protocol.content_transfer import PREFIX_SIZE
+from tests.harness.build_node import (
+    FOREIGN,
+    STACKS,
+    BuildNode,
+)
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.daemon import daemon
 from tests.harness.images import busybox_archive
-from tests.harness.user_clients import NodeWithUsers
 from tests.harness.wait import until
 
-STACKS = {"alice": "shop", "bob": "blog", "eva": "shop-eu"}
-FOREIGN = "belongs to another stack"
 COMPOSE = """
 name: shop
 services:
@@ -34,23 +35,6 @@ services:
     command: sleep 1000
     stop_grace_period: 0s
 """
-
-
-class BuildNode(NodeWithUsers):
-    """Sends build requests with the tokens of the users in STACKS."""
-
-    tokens: dict[str, str]
-
-    def post(self, user: str, path: str, body: bytes = b"", header: str = "Accept: */*", **query: Any) -> str:
-        (self.directory / "body").write_bytes(body)
-        url = f"https://127.0.0.1:2376{path}?{urlencode(query, doseq=True)}"
-        headers = ("-H", f"Authorization: Bearer {self.tokens[user]}", "-H", header)
-        result = self.run("curl", "-sS", "--cacert", "ca.pem", *headers, "--data-binary", "@body", url)
-        assert result.returncode == 0, result.stderr
-        return result.stdout
-
-    def build(self, user: str, dockerfile: str, **query: Any) -> str:
-        return self.post(user, "/build", dockerfile.encode(), **{"t": f"localhost:5000/{STACKS[user]}/test", **query})
 
 
 @pytest.fixture(scope="module")

@@ -1,19 +1,14 @@
 """Tests certificate issuance end to end, from a service's route to the client, with a real ACME server (Pebble) and HAProxy."""
 
-import subprocess
 from pathlib import Path
 
 from tests.harness.daemon import Daemon
 from tests.harness.pebble import pebble
+from tests.harness.served_certificate import (
+    served_certificate,
+)
 from tests.harness.services import WEB, Services
 from tests.harness.wait import until
-
-
-def served_certificate(shoald: Daemon, host: str) -> str:
-    """Return the subject and issuer of the certificate served for `host`."""
-    command = ["curl", "-skv", "--max-time", "10", "--connect-to", "::127.0.0.1:", f"https://{host}/"]
-    output = subprocess.run(shoald.inside(*command), capture_output=True, text=True, check=False).stderr
-    return "\n".join(line for line in output.splitlines() if "subject" in line or "issuer" in line)
 
 
 def test_route_gets_certificate_automatically_and_can_renew_it(

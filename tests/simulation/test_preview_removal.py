@@ -42,7 +42,7 @@ from manager.state.preview_volumes import without_removed_previews
 from manager.state.vault import Vault
 from manager.store.base import KINDS, DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, next_batch
-from tests.simulation.test_manifest_gc import push, spec
+from tests.simulation.manifests import push, spec
 
 STACK = "shop-pr-4"
 VOLUME = f"{STACK}_data"

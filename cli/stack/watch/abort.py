@@ -62,8 +62,7 @@ def _wait_for_exit(monitor: DeploymentMonitor, attachment: Attachment, options: 
     for states in monitor.watch_health():
         if states.keys().isdisjoint(watched):
             break
-        ended = [name for name, health in states.items() if health.has_ended]
-        ended += filter(monitor.find_rolled_back_task, states)
+        ended = _list_ended_services(monitor, states)
         exited = [name for name in ended if name in watched]
         failed = [name for name in ended if states[name].failure_reason]
         if options.abort_on_container_failure:
@@ -77,6 +76,12 @@ def _wait_for_exit(monitor: DeploymentMonitor, attachment: Attachment, options: 
 
     subject = f"service {awaited}" if awaited else "the stack"
     raise CliError(f"{subject} was removed before it exited")
+
+
+def _list_ended_services(monitor: DeploymentMonitor, states: dict[str, ServiceHealth]) -> list[str]:
+    """Return the services that have ended, followed by those whose update was rolled back."""
+    ended = [name for name, health in states.items() if health.has_ended]
+    return [*ended, *filter(monitor.find_rolled_back_task, states)]
 
 
 def _exit_code_of_failed_task(client: DaemonClient, task_id: str, cause: str) -> int:

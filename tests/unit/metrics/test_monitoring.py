@@ -21,17 +21,10 @@ from common.model.service import JobRun, JobStatus, ReplicatedJob, ScalingStatus
 from common.model.task import TaskStatus
 from common.model.web import ProxyListenConfig
 from common.settings import DaemonSettings
-from manager.controllers.members import StandaloneConsensusGroup
-from manager.dispatcher.dispatcher import Dispatcher
-from manager.loops.all import create_control_loops
-from manager.loops.driver import ControlLoopDriver
-from manager.metrics import LatencyHistograms, MetricsEndpoint
-from manager.store.base import PutObject, StoredObject
-from manager.store.memory_log import InMemoryConsensusLog
-from manager.store.raft.peers.peers import RaftTransportStats
-from manager.store.raft.stats import RaftStats
-from manager.store.store import open_store
 from tests.harness.certificates import CertificateAuthority
+from tests.harness.manager_metrics import (
+    manager_metrics,
+)
 from tests.harness.webproxy import LoopbackNetwork
 from worker.agent.metrics import SessionMetrics as SessionMeasures
 from worker.api import metrics as workers
@@ -46,25 +39,6 @@ MONITORING_DIR = Path(__file__).parents[3] / "packaging" / "monitoring"
 PANELS: list[dict[str, Any]] = json.loads((MONITORING_DIR / "dashboard.json").read_text())["panels"]
 BACKUP_STATUS = {"data": ActiveBackupPlan(BackupSchedule(to="offsite"), BackupStatus(target="offsite", since=1.0))}
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")  # histogram series
-
-
-async def manager_metrics(*objects: StoredObject) -> str:
-    async with open_store(InMemoryConsensusLog()) as store:
-        await store.commit([PutObject(stored) for stored in objects])
-        histograms, raft_stats = LatencyHistograms(), RaftStats("", False, *[0] * 8)
-        driver = ControlLoopDriver(store, histograms.instrument_loops(create_control_loops()))
-        endpoint = MetricsEndpoint(
-            store,
-            StandaloneConsensusGroup("n1"),
-            Dispatcher(store),
-            driver,
-            histograms,
-            lambda: raft_stats,
-            RaftTransportStats,
-        )
-        body = (await endpoint.scrape(make_mocked_request("GET", "/"))).body
-        assert isinstance(body, bytes)
-        return body.decode()
 
 
 async def node_metrics(directory: Path, identity: NodeIdentity, refused: int = 0, certificate: str = "") -> str:

@@ -79,7 +79,7 @@ _ENTRIES: dict[str, Callable[[int], Any]] = {
     "ContainerSpec.secrets": _file("Secret"),
     "ContainerSpec.configs": _file("Config"),
     "Reservation.generic_resources": lambda n: {"DiscreteResourceSpec": {"Kind": f"v{n}", "Value": 1}},
-    "Placement.constraints": lambda n: f"node.labels.v{n}!=x",
+    "constraints": lambda n: f"node.labels.v{n}!=x",
     "Placement.preferences": lambda n: {"Spread": {"SpreadDescriptor": f"node.labels.v{n}"}},
     "TaskSpec.networks": lambda n: {"Target": f"v{n}"},
     "ServiceSpec.networks": lambda n: {"Target": f"v{n}"},

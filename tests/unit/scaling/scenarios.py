@@ -29,11 +29,13 @@ from common.model import (
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.registry import MAX_REFERENCES
 from common.model.shared import Platform
+from common.previews import PREVIEW_GROUPS_PATH
 from common.protocol import attachment_api, backup_api, references, registry_api
 from common.settings import DaemonSettings
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.store.base import PutObject
+from manager.validation.preview_groups import MAX_LIST_LENGTH
 from tests.unit.manager.api.api import NODE, Api, open_manager_api
 from tests.unit.scaling.entries import build_body, digest
 from tests.unit.scaling.request_lists import RequestList, request_lists
@@ -141,6 +143,7 @@ _ENDPOINTS: dict[str, tuple[Json, Send]] = {
     "NodeSpec": ({"Role": "manager", "Availability": "active"}, _post(f"/nodes/{NODE}/update", Node)),
     "RunJobRequest": ({}, _post(f"{CLUSTER_API}/services/web/run", after=("/services/create", _JOB))),
     "WebSettingsRequest": ({}, _post(f"{CLUSTER_API}/web/settings")),
+    "PreviewGroupRequest": ({"Domain": "preview.internal"}, _post(f"{PREVIEW_GROUPS_PATH}/pr")),
     "Target": ({"name": "offsite", "repository": "/backups"}, _post(backup_api.TARGETS_PATH)),
     "NetworkAttachRequest": (
         {"node_id": NODE, "container_id": "c", "network": "open"},
@@ -183,6 +186,10 @@ _LOWER_LIMITS = {
     "ServiceSpec.web": InputLimits().routes,
     "WebRoute.redirect_from": InputLimits().routes - 1,
     "Placement.preferences": MAX_PLACEMENT_PREFERENCES,
+    "PreviewGroupRequest.configs": MAX_LIST_LENGTH,
+    "PreviewGroupRequest.constraints": MAX_LIST_LENGTH,
+    "PreviewGroupRequest.networks": MAX_LIST_LENGTH,
+    "PreviewGroupRequest.secrets": MAX_LIST_LENGTH,
     "VariablesUpdate.values": MAX_VARIABLES,
     "VariablesUpdate.expressions": MAX_VARIABLES,
     "VariablesUpdate.unset": MAX_VARIABLES,

@@ -16,15 +16,11 @@ from manager.state.scoped_view import StackScopedView
 from manager.store.base import KINDS, PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.stack_specs import (
+    stack_service_spec,
+)
 
 ALICE = Caller("alice", "deploy", ("shop",))
-
-
-def stack_service_spec(
-    name: str = "shop_web", stack: str = "shop", task: dict[str, Any] | None = None, **container: Any
-) -> dict[str, Any]:
-    template = {"ContainerSpec": {"Image": "busybox", **container}, **(task or {})}
-    return {"Name": name, "Labels": {STACK_LABEL: stack} if stack else {}, "TaskTemplate": template}
 
 
 @pytest.mark.parametrize(

@@ -15,9 +15,9 @@ from manager.api.registry import _view_for_push
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership
 from tests.harness.api_requests import ALICE, STACKS, forwarded_headers
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_deploy_role import stack_service_spec
-from tests.unit.manager.api.test_registry import fake_digest, put_manifest
-from tests.unit.manager.api.test_stack_isolation import (
+from tests.unit.manager.api.registry_calls import fake_digest, put_manifest
+from tests.unit.manager.api.stack_specs import stack_service_spec
+from tests.unit.manager.api.two_stacks import (
     STREAMING_PATHS,
     StatusAndBody,
     TwoStackCluster,

@@ -24,16 +24,16 @@ from manager.findings.finding import Category, Finding, Kind, SubjectType
 from manager.findings.previews import assign_to_preview
 from manager.store.base import PutObject
 from tests.harness.fault_injection import Shop, changed
+from tests.harness.manager_metrics import manager_metrics
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_findings_agreement import (  # noqa: F401
+from tests.unit.manager.api.finding_reports import (
     LISTED_KINDS,
-    healthy_shop,
+    healthy_shop,  # noqa: F401
     injected,
     read_alerts,
     read_doctor,
     read_status,
 )
-from tests.unit.metrics.test_monitoring import manager_metrics
 
 GROUP = PreviewGroup(id="group", spec=PreviewGroupSpec(name="pr", domain="preview.internal"))
 APPLICATION_KINDS = [

@@ -11,7 +11,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_deploy_role import stack_service_spec
+from tests.unit.manager.api.stack_specs import stack_service_spec
 
 BIND = {"Mounts": [{"Type": "bind", "Source": "/srv", "Target": "/x"}]}
 JOB = {"Mode": {"ReplicatedJob": {}}, "Schedule": {"Cron": "0 3 1 1 *"}}

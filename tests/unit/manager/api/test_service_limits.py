@@ -11,7 +11,7 @@ from common.model import Cluster, WebConfig
 from common.traefik.labels import translate_traefik_labels
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
-from tests.unit.manager.api.test_deploy_role import stack_service_spec
+from tests.unit.manager.api.stack_specs import stack_service_spec
 
 
 def spec_with_volumes(count: int) -> dict[str, Any]:

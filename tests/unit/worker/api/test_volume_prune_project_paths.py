@@ -7,6 +7,7 @@ from typing import cast
 from aiohttp.test_utils import make_mocked_request
 
 from common.settings import DaemonSettings
+from worker.api.preview_access import PreviewAccess
 from worker.api.volumes import routes
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
@@ -25,7 +26,10 @@ async def test_prune_keeps_the_data_of_a_removed_stack(tmp_path: Path) -> None:
         await volumes.create(name)
         Path(volumes.get(name).mountpoint, "content").write_text("rows")
     manager = cast(LocalManagerClient, SimpleNamespace(call_any=report_no_references))
+    previews = cast(PreviewAccess, SimpleNamespace())
 
-    prune = next(route.handler for route in routes(events, volumes, manager) if route.path == "/volumes/prune")
+    prune = next(
+        route.handler for route in routes(events, volumes, manager, previews) if route.path == "/volumes/prune"
+    )
     await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
     assert set(volumes.names()) == {"shop_path.postgres"}

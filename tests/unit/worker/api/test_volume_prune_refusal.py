@@ -10,6 +10,7 @@ from aiohttp.test_utils import make_mocked_request
 from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, NotFound, ShoalError, Unavailable
 from common.settings import DaemonSettings
+from worker.api.preview_access import PreviewAccess
 from worker.api.volumes import routes
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
@@ -29,8 +30,11 @@ async def test_prune_deletes_nothing_if_the_manager_refuses(tmp_path: Path, erro
     await volumes.create("primary")
     volumes.record_epoch("primary", 1)
     manager = cast(LocalManagerClient, SimpleNamespace(call_any=reject))
+    previews = cast(PreviewAccess, SimpleNamespace())
 
-    prune = next(route.handler for route in routes(events, volumes, manager) if route.path == "/volumes/prune")
+    prune = next(
+        route.handler for route in routes(events, volumes, manager, previews) if route.path == "/volumes/prune"
+    )
     with pytest.raises(Unavailable, match=r"no volume was pruned.*the node was removed"):
         await prune(make_mocked_request("POST", '/volumes/prune?filters={"all":["true"]}'))
     assert set(volumes.names()) == {"unused", "shop_data", "primary"}

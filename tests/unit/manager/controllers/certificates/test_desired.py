@@ -1,6 +1,5 @@
 """Tests which ACME certificates are ordered, and when."""
 
-from collections.abc import AsyncIterator
 from datetime import timedelta
 
 import pytest
@@ -20,48 +19,21 @@ from common.model.web import LETS_ENCRYPT
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
 from manager.state.bootstrap import bootstrap_changes
-from manager.state.vault import Vault
 from manager.state.web_certificates import find_serving_certificate, names_in_use
 from manager.store.base import Change, DeleteObject, PutObject
-from manager.store.memory_log import InMemoryConsensusLog
-from manager.store.store import StateStore, open_store
-
-DAY = timedelta(days=1)
-VAULT = Vault(bytes(32))
-
-
-@pytest.fixture
-async def store() -> AsyncIterator[StateStore]:
-    async with open_store(InMemoryConsensusLog()) as opened:
-        yield opened
-
-
-async def set_routes(store: StateStore, *hosts: str, name: str = "web", **fields: object) -> None:
-    old = store.view().get(Service, name)
-    spec = ServiceSpec(name=name, web=[WebRoute(host=host, **fields) for host in hosts])  # type: ignore[arg-type]
-    await store.commit([PutObject(replace(old, spec=spec) if old else Service(id=name, spec=spec))])
-
-
-async def reconcile_certificates(store: StateStore) -> list[list[str]]:
-    """Apply the pending changes and return the hostnames of each certificate."""
-    if changes := [*desired.reconcile_certificates(store.view())]:
-        await store.commit(changes)
-    assert [*desired.reconcile_certificates(store.view())] == []
-    return sorted(cert.spec.names for cert in store.view().all(WebCertificate))
-
-
-def certificate(name: str = "a.example", **fields: object) -> WebCertificate:
-    return WebCertificate(id=name, spec=WebCertificateSpec(name=name, names=[name]), **fields)  # type: ignore[arg-type]
+from manager.store.store import StateStore
+from tests.unit.manager.controllers.certificates.desired_state import (
+    DAY,
+    VAULT,
+    certificate,
+    reconcile_certificates,
+    set_routes,
+    validity,
+)
 
 
 def shared_certificate(*names: str, **fields: object) -> WebCertificate:
     return replace(certificate(names[0], **fields), spec=WebCertificateSpec(name=names[0], names=[*names]))
-
-
-def validity(store: StateStore, days_left: int) -> dict[str, object]:
-    """Return the fields of an issued 90-day certificate."""
-    end = store.view().now + days_left * DAY
-    return {"chain": "chain", "not_before": end - 90 * DAY, "not_after": end, "renew_at": end - 30 * DAY}
 
 
 def certificates_in(changes: list[Change]) -> list[WebCertificate]:

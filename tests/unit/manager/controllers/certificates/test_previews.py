@@ -25,16 +25,14 @@ from manager.findings.route_problems import find_acme_problems
 from manager.state.certificate_budget import MAX_PREVIEW_ORDERS, WEEK, find_budget_wait
 from manager.store.base import DeleteObject, PutObject
 from manager.store.store import StateStore
-from tests.unit.manager.controllers.certificates.test_desired import (  # noqa: F401
+from tests.unit.manager.controllers.certificates.desired_state import (
     VAULT,
     certificate,
     reconcile_certificates,
     set_routes,
-    store,
     validity,
 )
 
-# ruff: noqa: F811
 DNS_CLUSTER = Cluster(id="cluster", web=WebConfig(dns="hook"))
 
 
