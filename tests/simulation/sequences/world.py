@@ -163,6 +163,8 @@ class World(Simulation):
         return self._containers[task.id]
 
     def behavior(self, task: Task) -> Behavior:
+        if task.desired_state is TaskState.REMOVE and task.status.state is TaskState.ASSIGNED:
+            return Behavior()  # it was removed before its node received it, so it never gets a container
         behavior = behavior_of(self.container(task), task_spec(self.view, task).container_spec.healthcheck is not None)
         behavior = behavior._replace(network_use=self._network_use(task))
         fault = behavior.fault
