@@ -15,7 +15,7 @@ from common.api.network_filters import NETWORK_FILTERS, PRUNE_FILTERS, matches_n
 from common.api.timestamps import parse_datetime
 from common.errors import Conflict, Forbidden
 from common.ids import random_object_id
-from common.model import Network, NetworkInspect, NetworkSpec, Node, Service, Task
+from common.model import Network, NetworkInspect, NetworkSpec, Node, PreviewGroup, Service, Task
 from common.model.network import PeerInfo
 from common.protocol.wire import Backend, ServiceEndpoint
 from manager.api.base import Endpoints
@@ -27,6 +27,7 @@ from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
 from manager.state.network_defaults import cluster_settings, with_network_defaults
 from manager.state.references import find_references
+from manager.state.scoped_view import is_listed_by_group
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.in_use import check_network_unused
@@ -90,7 +91,7 @@ class NetworksApi(Endpoints):
         return await self._commit_and_respond(build)
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Remove unused networks, except for the ingress network."""
+        """Remove unused networks, except for the ingress network and those that preview groups list."""
         filters = QueryFilters.parse(request.query.get("filters"), PRUNE_FILTERS)
 
         def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
@@ -132,6 +133,8 @@ def inspect_network(network: Network) -> NetworkInspect:
 
 
 def _is_prunable(view: StoreView, network: Network, filters: QueryFilters) -> bool:
+    if any(is_listed_by_group(network, group) for group in view.all(PreviewGroup)):
+        return False
     cutoffs = map(parse_datetime, filters.values("until"))
     return (
         not network.spec.ingress

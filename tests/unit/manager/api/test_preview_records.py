@@ -179,3 +179,10 @@ async def test_only_an_unused_group_is_removed_with_its_variables(manager):
     await manager.call("DELETE", "/shoal/v1/cluster/users/ci")
     assert await manager.call("DELETE", GROUP) == (204, None)
     assert not manager.store.view().count(StackVariables)
+
+
+async def test_prune_keeps_a_network_that_a_group_lists(manager):
+    for name in ("listed", "unused"):
+        await manager.post("/networks/create", {"Name": name, "Driver": "overlay"})
+    await manager.post(GROUP, {**SETTINGS, "Networks": ["listed"]})
+    assert await manager.post("/networks/prune", None) == {"NetworksDeleted": ["unused"]}
