@@ -11,7 +11,7 @@ from examples.lab.processes import run
 from examples.lab.vms.image import GUEST_FILES_DIR, PROJECT
 
 _PACKAGES = ("shoal", "cli", "common", "manager", "worker")
-_DISK_SIZE = "32M"
+_BLOCK_SIZE = 4096
 
 
 def pack(disk: Path, hosts: str) -> None:
@@ -40,5 +40,11 @@ def pack(disk: Path, hosts: str) -> None:
             "-d",
             str(tree),
             str(disk),
-            _DISK_SIZE,
+            _choose_disk_size(tree),
         )
+
+
+def _choose_disk_size(tree: Path) -> str:
+    """Return twice the size of the files, which leaves space for the metadata. The disk is sparse."""
+    size = sum(path.lstat().st_size + _BLOCK_SIZE for path in tree.rglob("*"))
+    return f"{2 * size // 1024}K"
