@@ -135,6 +135,7 @@ async def test_task_starts_from_peers_during_an_outage(
 ) -> None:
     await site.start_task(0, site.tag, "unpinned")
     await site.start_task(0, site.pinned)  # needs no pull
+    await site.report_blobs()
     if outage == "timeout":
         monkeypatch.setattr(origin, "OUTAGE_TIMEOUT", 0.05)
         site.registry.hangs = True
@@ -148,6 +149,7 @@ async def test_task_starts_from_peers_during_an_outage(
 
 async def test_pull_limit_falls_back_to_the_accepted_digest_of_a_moved_tag(site: Site) -> None:
     await site.start_task(0, site.tag)
+    await site.report_blobs()
     site.registry.image("1", [])
     site.registry.limits_pulls = True
     await site.start_task(1, site.tag)
@@ -203,6 +205,7 @@ async def test_server_that_accepts_every_path_grants_nothing(site: Site) -> None
 
 async def test_failed_anonymous_pull_leaves_a_private_image_available(site: Site) -> None:
     await site.start_task(0, site.pinned)
+    await site.report_blobs()
     site.registry.outage_status = 503
     with pytest.raises(Unavailable, match="503"):
         await site.clients[0].pull_quietly(parse_reference(f"{site.registry.host}/other@{site.digest}"))
