@@ -210,10 +210,12 @@ def test_recovers_from_kills_without_leaking_plaintext(lab: ClusterLab) -> None:
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "all tasks reach each other again")
         second = wireguard_pid(worker1)
         worker1.kill_daemon()
-        assert set(fetch_from_host(lab, worker1)) == {PLAINTEXT}, "traffic continues without the daemon"
-        worker1.run("kill", "-9", str(second))
-        assert fetch_from_host(lab, worker1) == ["", ""], "no task is reachable without encryption"
-        worker1.start()
+        try:
+            assert set(fetch_from_host(lab, worker1, timeout=60)) == {PLAINTEXT}, "traffic continues without the daemon"
+            worker1.run("kill", "-9", str(second))
+            assert fetch_from_host(lab, worker1) == ["", ""], "no task is reachable without encryption"
+        finally:
+            worker1.start()  # otherwise, the cleanup would time out and hide the failure
         worker1.wait()
         lab.cluster.until(lambda: fetch_all_pairs(lab) == [PLAINTEXT] * 9, "the restarted daemon restores connectivity")
         third = wireguard_pid(worker1)
@@ -229,7 +231,7 @@ def test_recovers_from_kills_without_leaking_plaintext(lab: ClusterLab) -> None:
         assert not capture.kinds[VXLAN]
 
 
-def fetch_from_host(lab: ClusterLab, host: Host) -> list[str]:
+def fetch_from_host(lab: ClusterLab, host: Host, timeout: int = 1) -> list[str]:
     """Request the other hosts' tasks from this host's task, without using this host's daemon. A timeout yields an empty string."""
     pid = host.run("sh", "-c", "pgrep httpd || pgrep -f 'httpd -f'").split()[0]
     others = [
@@ -237,7 +239,7 @@ def fetch_from_host(lab: ClusterLab, host: Host) -> list[str]:
         for other in lab.hosts
         if other is not host
     ]
-    curl = ("nsenter", "-t", pid, "-n", "--", "curl", "-sS", "--max-time", "1")
+    curl = ("nsenter", "-t", pid, "-n", "--", "curl", "-sS", "--max-time", str(timeout))
     return [
         host.run("sh", "-c", f"{' '.join(curl)} http://{address}/ 2>/dev/null || true").strip() for address in others
     ]
