@@ -55,7 +55,7 @@ from manager.recovery.migration.endpoints import StoreMigrationEndpoints
 from manager.recovery.migration.selection import StoreSelector, holds_node_state
 from manager.recovery.migration.store_location import keep_revision_recorded, record_open_store, with_store_location
 from manager.recovery.migration.switchover import poll_store_location, query_store_location, serve_across_migrations
-from manager.stacks.rotated_service import keep_rotated_values
+from manager.stacks.rollbacks.rotated_service import keep_rotated_values
 from manager.state.bootstrap import bootstrap_changes, describe_local_node
 from manager.state.vault import Vault
 from manager.store.raft.membership import ConsensusGroup

@@ -79,7 +79,7 @@ class StoredVariables(NamedTuple):
     - `values`: the expanded values by key.
     - `inherited`: by service, the project variables that stand in for a missing env file. It is None while a manager runs 0.3.0.
     - `local_digests`: by key, the digests of the deployed values that came from a checkout or a shell.
-    - `deployed`: by object, where its deployed settings came from (manager/stacks/deployed_sources.py).
+    - `deployed`: by object, where its deployed settings came from (manager/stacks/checkouts/deployed_sources.py).
     - `former`: the same from before `shoal down`, for the objects that have not been deployed since.
     - `unset_at_removal`: the variables that the stack referred to, but had no value for, at the last `shoal down`.
     - `shared_with`: None, unless the project variables stand in for env files. It then lists the services that are known to rely on it.

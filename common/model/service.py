@@ -491,7 +491,7 @@ class UpdateFallback(Spec, frozen=True, kw_only=True):
     """Describes the stable version that an unfinished update replaces. `healthy` is false if its tasks fail their health check.
 
     `open_ports` are the ingress ports on which it accepts connections, such as "8080/tcp". New tasks must open them too.
-    `renamed` means that the version belonged to a removed service, so none of its tasks is running (manager/stacks/renames.py).
+    `renamed` means that the version belonged to a removed service, so none of its tasks is running (manager/stacks/services/renames.py).
     `since` is when the update was deployed.
     """
 
@@ -592,7 +592,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings, so an older manager may drop them.
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
-      the version of its last `up -V` (manager/stacks/removed_services.py).
+      the version of its last `up -V` (manager/stacks/services/removed_services.py).
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
     - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/synced_files.py).

@@ -21,7 +21,7 @@ COMPLETED = "completed"
 SKIPPED = "skipped"  # a migration that a rollback has not run
 ROLLED_BACK = "rolled back"
 REACHED_STATES = (STABLE, COMPLETED, SKIPPED)
-# The statuses of a build are FAILED and these (manager/stacks/builds.py).
+# The statuses of a build are FAILED and these (manager/stacks/gitops/builds.py).
 QUEUED, BUILDING, DEPLOYED, CANCELED = "queued", "building", "deployed", "canceled"
 Project = dict[str, dict[str, dict[str, Any]]]  # section ("services", "networks", …) → name → normalized definition
 
@@ -264,7 +264,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     - `attempt`: the ID of the latest attempt. `image_attempts` counts those of the `attempts` that started to build an image.
     - `variables_version`: the version of the stack's stored variables when that attempt started.
     - `revision`: the revision that holds the deployed commit.
-    - `log`, `log_size`: see manager/stacks/build_log.py.
+    - `log`, `log_size`: see manager/stacks/gitops/build_log.py.
     """
 
     number: int
@@ -315,9 +315,9 @@ class Stack(Object, frozen=True, kw_only=True):
     - `files`: the generation of each project volume, by name (manager/state/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     - `project_ids`: the `Deployment.project_id` of each of those directories.
-    - `removed_services`: those that deploys have removed, oldest first (manager/stacks/removed_services.py).
+    - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
     - `unapproved_user`: see manager/state/commit_inputs.py.
-    - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/reported_notes.py).
+    - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
     """
 

@@ -8,7 +8,7 @@ STOPPING, RESTORING, RESTORED, RESTORE_FAILED = "stopping", "restoring", "restor
 
 
 class VolumeRestore(Spec, frozen=True, kw_only=True):
-    """Records the restore of `volume` from `snapshot` on one node (manager/stacks/volume_restore.py).
+    """Records the restore of `volume` from `snapshot` on one node (manager/stacks/volumes/volume_restore.py).
 
     - `sealed_target`: the backup target with its credentials, encrypted by the Vault. It is dropped when the restore ends.
     - `services`: the IDs of the services that must have stopped. `restarted` lists those that were started at the end.

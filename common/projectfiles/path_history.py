@@ -1,7 +1,7 @@
 """Decides which project path each volume belongs to, from the paths that it has had.
 
 A volume is named after its stored path: the path that first had it, with a suffix if a moved volume already had that name.
-The managers record the histories (manager/stacks/path_histories.py).
+The managers record the histories (manager/stacks/paths/path_histories.py).
 """
 
 from __future__ import annotations

@@ -19,8 +19,8 @@ from manager.api.base import Endpoints
 from manager.api.stacks import PATH
 from manager.context import Context
 from manager.local_daemon import LocalDaemonClient
-from manager.stacks.followed_name import choose_followed_name
-from manager.stacks.gitops import create_poll_request, validate_gitops_settings
+from manager.stacks.gitops.followed_name import choose_followed_name
+from manager.stacks.gitops.gitops import create_poll_request, validate_gitops_settings
 
 FILE_LOOKUP_TIMEOUT = 60 * SECOND
 

@@ -11,12 +11,12 @@ from common.auth import caller
 from common.model import Service, ServiceSpec
 from manager.api.base import Endpoints
 from manager.api.services import admit_update_request
-from manager.stacks.capacity import add_capacity_errors_to_plan
-from manager.stacks.plan import DeployPlan, DeployPlanStep
-from manager.stacks.planner import PlannedDeploy
-from manager.stacks.rollback_variables import with_restored_values
-from manager.stacks.rotated_service import find_restored_values
-from manager.stacks.services import plan_service_update
+from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
+from manager.stacks.deploys.planner import PlannedDeploy
+from manager.stacks.plans.plan import DeployPlan, DeployPlanStep
+from manager.stacks.rollbacks.rollback_variables import with_restored_values
+from manager.stacks.rollbacks.rotated_service import find_restored_values
+from manager.stacks.services.services import plan_service_update
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import authorize_changes

@@ -27,9 +27,9 @@ from manager.context import Context
 from manager.loops.reaper import service_removal_changes
 from manager.loops.rollback import roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
-from manager.stacks.rerun import retry_with_new_credentials
-from manager.stacks.rotated_service import find_restored_values, keep_rotated_values
-from manager.stacks.rotated_values import describe_restored_values
+from manager.stacks.rollbacks.rotated_service import find_restored_values, keep_rotated_values
+from manager.stacks.services.rerun import retry_with_new_credentials
+from manager.stacks.variables.rotated_values import describe_restored_values
 from manager.state import cluster_credentials
 from manager.state.docker_volumes import list_uncopied_volumes
 from manager.state.health import ServiceHealth, assess_health, describe_service_wait

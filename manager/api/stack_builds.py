@@ -20,9 +20,9 @@ from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, Sync
 from common.responses.stacks import SourceJson
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH
-from manager.stacks.build_log import BuildLog
-from manager.stacks.deploy_history import deploy_of_build
-from manager.stacks.gitops import has_corrected_inputs, require_followed_stack
+from manager.stacks.gitops.build_log import BuildLog
+from manager.stacks.gitops.gitops import has_corrected_inputs, require_followed_stack
+from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.revisions import find_stack
 from manager.state.commit_inputs import approve_variables
 from manager.store.base import Change, PutObject, StoreView

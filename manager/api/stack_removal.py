@@ -19,28 +19,28 @@ from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
 from common.volume_retention import VolumeScope
 from manager.api.base import Endpoints
-from manager.stacks.former_sources import record_stack_removal
-from manager.stacks.kept_volumes import (
-    describe_kept_anonymous_volumes,
-    describe_kept_service_volumes,
-    describe_kept_stack_volumes,
-)
-from manager.stacks.orphans import describe_kept_orphans, find_kept_orphans
-from manager.stacks.plan import DeployPlanStep
-from manager.stacks.project_directories import (
+from manager.stacks.checkouts.former_sources import record_stack_removal
+from manager.stacks.checkouts.project_directories import (
     describe_foreign_services,
     describe_removed_foreign_services,
     find_foreign_services,
 )
-from manager.stacks.service_removal import plan_service_removal
-from manager.stacks.teardown import (
+from manager.stacks.plans.plan import DeployPlanStep
+from manager.stacks.removal.service_removal import plan_service_removal
+from manager.stacks.removal.teardown import (
     RemoveServices,
     plan_stack_removal,
     remove_immediately,
     remove_in_order,
 )
-from manager.stacks.variable_scope import record_variable_scope
-from manager.stacks.volume_removal import request_anonymous_volume_removal
+from manager.stacks.services.orphans import describe_kept_orphans, find_kept_orphans
+from manager.stacks.variables.variable_scope import record_variable_scope
+from manager.stacks.volumes.kept_volumes import (
+    describe_kept_anonymous_volumes,
+    describe_kept_service_volumes,
+    describe_kept_stack_volumes,
+)
+from manager.stacks.volumes.volume_removal import request_anonymous_volume_removal
 from manager.store.base import Change, StoreView
 from manager.validation import confinement
 from manager.validation.version_skew import check_managers_support

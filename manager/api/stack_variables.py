@@ -20,12 +20,17 @@ from common.responses.variables import VariableJson
 from manager.api.base import Endpoints
 from manager.api.stacks import PATH as STACKS_PATH
 from manager.api.stacks import revision_author
-from manager.stacks.apply_variables import find_unapplied_variables
-from manager.stacks.deployed_variables import describe_stored_variables
-from manager.stacks.editable_revision import describe_editable_revision
+from manager.stacks.deploys.apply_variables import find_unapplied_variables
+from manager.stacks.deploys.deployed_variables import describe_stored_variables
 from manager.stacks.revisions import find_stack, get_stack_revision, unseal_templates
-from manager.stacks.unused_variables import find_unused_in_stack
-from manager.stacks.variables import find_stack_variables, read_variable_set, store_variable_set, update_variables
+from manager.stacks.variables.editable_revision import describe_editable_revision
+from manager.stacks.variables.unused_variables import find_unused_in_stack
+from manager.stacks.variables.variables import (
+    find_stack_variables,
+    read_variable_set,
+    store_variable_set,
+    update_variables,
+)
 from manager.state.previews import find_group_of_stack
 from manager.store.base import Change, StoreView
 from manager.validation.confinement import check_stack_access

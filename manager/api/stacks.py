@@ -36,35 +36,41 @@ from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.api.ports import local_port_owners
 from manager.dispatcher.liveness import current_heartbeat_timing, session_heartbeat_timing
-from manager.stacks.apply_variables import plan_apply_variables
-from manager.stacks.builds import describe_sync_failure
-from manager.stacks.capacity import add_capacity_errors_to_plan
+from manager.stacks.checkouts.deployed_builds import record_deployed_builds
 from manager.stacks.compose_import.planning import (
     check_nothing_left_behind,
     describe_possible_projects,
     plan_import,
     without_imported_ports,
 )
-from manager.stacks.deployed_builds import record_deployed_builds
-from manager.stacks.deployed_variables import check_client_read_env_files
-from manager.stacks.gitops import (
+from manager.stacks.deploys.apply_variables import plan_apply_variables
+from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
+from manager.stacks.deploys.deployed_variables import check_client_read_env_files
+from manager.stacks.deploys.no_start import without_starting_services
+from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
+from manager.stacks.deploys.ports import check_port_conflicts
+from manager.stacks.deploys.reported_notes import without_reported_notes
+from manager.stacks.deploys.rollback import (
+    ROLLBACK_NOTE_PREFIX,
+    describe_undone_rollback,
+    find_directly_updated_services,
+)
+from manager.stacks.deploys.side_effects import with_side_effects
+from manager.stacks.deploys.stale_deploy import check_deploy_is_current, identify_revision
+from manager.stacks.gitops.builds import describe_sync_failure
+from manager.stacks.gitops.gitops import (
     disable_gitops_sync,
     enable_gitops_sync,
     plan_commit_deploy,
     validate_gitops_settings,
     with_following_note,
 )
-from manager.stacks.history import build_stack_history, deploys_json
-from manager.stacks.moved_tags import UnconfirmedTags
-from manager.stacks.no_start import without_starting_services
-from manager.stacks.one_off import OneOffOptions
-from manager.stacks.orphans import keep_orphaned_services
-from manager.stacks.path_histories import check_moves_respected
-from manager.stacks.plan import DeployPlan, DeployRejected
-from manager.stacks.planner import PlannedDeploy, plan_deploy, plan_one_off
-from manager.stacks.ports import check_port_conflicts
-from manager.stacks.project_paths import check_project_volumes_kept, describe_deployed_paths
-from manager.stacks.reported_notes import without_reported_notes
+from manager.stacks.history.history import build_stack_history, deploys_json
+from manager.stacks.history.serving import describe_serving
+from manager.stacks.paths.path_histories import check_moves_respected
+from manager.stacks.paths.project_paths import check_project_volumes_kept, describe_deployed_paths
+from manager.stacks.plans.plan import DeployPlan, DeployRejected
+from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import (
     default_rollback_revision,
     find_stack,
@@ -72,15 +78,13 @@ from manager.stacks.revisions import (
     untracked_services,
     with_kept_contents,
 )
-from manager.stacks.rollback import ROLLBACK_NOTE_PREFIX, describe_undone_rollback, find_directly_updated_services
-from manager.stacks.rollback_variables import RollbackVariables
-from manager.stacks.services import VolumeMismatch
-from manager.stacks.serving import describe_serving
-from manager.stacks.side_effects import with_side_effects
-from manager.stacks.stale_deploy import check_deploy_is_current, identify_revision
-from manager.stacks.translate import prepare_deployment
-from manager.stacks.unused_variables import describe_unused_at_first_deploy
-from manager.stacks.variable_scope import record_shared_scope
+from manager.stacks.rollbacks.rollback_variables import RollbackVariables
+from manager.stacks.services.moved_tags import UnconfirmedTags
+from manager.stacks.services.one_off import OneOffOptions
+from manager.stacks.services.orphans import keep_orphaned_services
+from manager.stacks.services.services import VolumeMismatch
+from manager.stacks.variables.unused_variables import describe_unused_at_first_deploy
+from manager.stacks.variables.variable_scope import record_shared_scope
 from manager.state import audit
 from manager.state.previews import find_group_of_stack
 from manager.state.scoped_view import view_for_caller

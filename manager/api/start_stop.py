@@ -15,7 +15,7 @@ from common.model.feature_gates import OPERATIONS
 from common.one_off import ONE_OFF_LABEL
 from common.responses.services import ServicesStartedJson
 from manager.api.base import Endpoints
-from manager.stacks.rerun import start_service
+from manager.stacks.services.rerun import start_service
 from manager.state.lookup import require_object
 from manager.state.progress_lookup import is_skipped_migration
 from manager.state.stop_order import mark_stopped_in_order

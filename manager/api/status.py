@@ -41,10 +41,10 @@ from manager.findings.services import describe_service_state, service_notices
 from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
 from manager.scheduling.scheduler.replicas import replication_lag
-from manager.stacks.builds import describe_sync_failure
-from manager.stacks.failover_blockers import find_blocked_services
+from manager.stacks.gitops.builds import describe_sync_failure
+from manager.stacks.history.serving import describe_serving
 from manager.stacks.revisions import find_stack
-from manager.stacks.serving import describe_serving
+from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.state.interruptions import find_last_interruption
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.maintenance import list_maintenance_routes

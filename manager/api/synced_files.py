@@ -1,6 +1,6 @@
 """The endpoint with which a remote `shoal watch` records that it is about to change a task's files.
 
-The next deploy then replaces the service's tasks (manager/stacks/services.py), and nodes restore their mounts
+The next deploy then replaces the service's tasks (manager/stacks/services/services.py), and nodes restore their mounts
 (worker/engine/synced_mounts.py).
 """
 

@@ -16,7 +16,7 @@ from common.model.volume_restore import STOPPING, VolumeRestore
 from common.protocol.backup_api import BEGIN_RESTORE_PATH, BeginRestoreRequest
 from common.responses.backups import RestoreIdJson, RestoreJson
 from manager.api.base import Endpoints
-from manager.stacks.volume_restore import begin_restore, find_restore_blockers, store_restore
+from manager.stacks.volumes.volume_restore import begin_restore, find_restore_blockers, store_restore
 from manager.state.lookup import summarize_names
 from manager.state.volume_restores import active_restores, find_restore
 from manager.store.base import Change, StoreView

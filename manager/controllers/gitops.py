@@ -14,8 +14,8 @@ from common.model import SECOND, GitOpsSource, Stack
 from common.model.duty import Duty
 from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
 from manager.controllers.runner import Controller
-from manager.stacks.builds import MAX_RETRY_DELAY, queue_commit
-from manager.stacks.gitops import create_poll_request
+from manager.stacks.gitops.builds import MAX_RETRY_DELAY, queue_commit
+from manager.stacks.gitops.gitops import create_poll_request
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.retry import update_object

@@ -1,6 +1,6 @@
 """Runs the queued builds of followed stacks on the leader's node, one at a time, and records their logs and failures.
 
-The build deploys through the API, like any client. manager/stacks/builds.py defines the states.
+The build deploys through the API, like any client. manager/stacks/gitops/builds.py defines the states.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from common.model import Stack
 from common.model.stack import CANCELED, StackBuild
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
 from manager.controllers.runner import Controller
-from manager.stacks.build_log import BuildLog
-from manager.stacks.builds import find_attempt, finish_attempt, seconds_until_attempt, start_attempt, with_build
-from manager.stacks.gitops import create_deploy_request, describe_unapproved_changes, read_variables_version
+from manager.stacks.gitops.build_log import BuildLog
+from manager.stacks.gitops.builds import find_attempt, finish_attempt, seconds_until_attempt, start_attempt, with_build
+from manager.stacks.gitops.gitops import create_deploy_request, describe_unapproved_changes, read_variables_version
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store, StoreView
 from manager.store.retry import update_object

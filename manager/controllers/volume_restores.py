@@ -19,7 +19,7 @@ from common.errors import ShoalError, Unavailable
 from common.model import Cluster, Target
 from common.model.volume_restore import RESTORING, STOPPING, VolumeRestore
 from manager.controllers.runner import Controller
-from manager.stacks.volume_restore import find_restore_blockers, finish_restore, store_restore
+from manager.stacks.volumes.volume_restore import find_restore_blockers, finish_restore, store_restore
 from manager.state.vault import Vault
 from manager.state.volume_restores import active_restores, find_restore
 from manager.state.volumes import is_node_ready

@@ -10,8 +10,8 @@ from common.protocol.checkup import WARNING
 from common.text.commits import format_commit
 from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import describe_last_git_poll
-from manager.stacks.builds import find_failing_build
-from manager.stacks.deploy_history import find_latest_deploy
+from manager.stacks.gitops.builds import find_failing_build
+from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.state.commit_inputs import find_restricting_user
 from manager.state.progress import describe_revision
 from manager.store.base import StoreView

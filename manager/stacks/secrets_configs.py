@@ -17,10 +17,10 @@ from common.auth import caller
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.model import Config, ConfigSpec, Secret, SecretSpec
-from manager.stacks.object_plan import ObjectDeployPlan
-from manager.stacks.ownership import is_owned_by_other_stack
-from manager.stacks.plan import DeployPlanStep
-from manager.stacks.spec_diff import FieldChange, diff_structs
+from manager.stacks.plans.object_plan import ObjectDeployPlan
+from manager.stacks.plans.ownership import is_owned_by_other_stack
+from manager.stacks.plans.plan import DeployPlanStep
+from manager.stacks.plans.spec_diff import FieldChange, diff_structs
 from manager.state.references import find_references
 from manager.state.scoped_view import view_for_caller
 from manager.state.vault import Vault

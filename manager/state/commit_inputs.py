@@ -1,7 +1,7 @@
 """Records that a deploy user has changed what a stack's commits are deployed with.
 
 Apart from the repository, a commit uses the stored variables, and the last deploy's choice of files and its images. Any of them can
-decide what gets access to a host, so commits have that user's role until an admin approves (manager/stacks/gitops.py).
+decide what gets access to a host, so commits have that user's role until an admin approves (manager/stacks/gitops/gitops.py).
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.loops.rollback import roll_back_service
-from manager.stacks.planner import plan_deploy
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
 from manager.state.holds import awaits_sole_dependency, find_held_ports
 from manager.state.policy import active_update_policy, service_policy
 from manager.state.specs import task_spec

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from common.model import Deployment, Task, TaskState
 from common.model.task import LISTENING_UNHEALTHY_MESSAGE, LOADING_MESSAGE, UNHEALTHY_ERROR
-from manager.stacks.planner import plan_deploy
-from manager.stacks.rerun import start_service
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import default_rollback_revision, deployment_from_revision, get_stack_revision
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.services.rerun import start_service
 from manager.state.policy import service_policy
 from manager.state.specs import apply_service_spec, task_route_ports
 from manager.store.base import DeleteObject, PutObject

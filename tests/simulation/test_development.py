@@ -13,13 +13,13 @@ from common.model.stack import ProjectOrigin
 from common.model.task import ContainerStatus
 from common.reasons import Reason
 from common.volume_inheritance import renewed_version
-from manager.stacks.orphans import keep_orphaned_services
-from manager.stacks.overlay_view import view_after_changes
-from manager.stacks.plan import DeployPlan, DeployRejected
-from manager.stacks.planner import plan_deploy
-from manager.stacks.rerun import start_service
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.overlay_view import view_after_changes
+from manager.stacks.plans.plan import DeployPlan, DeployRejected
+from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import deployment_from_revision, find_stack
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.services.orphans import keep_orphaned_services
+from manager.stacks.services.rerun import start_service
 from manager.state.health import assess_health
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec

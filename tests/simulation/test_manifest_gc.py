@@ -18,7 +18,7 @@ from common.model import (
 )
 from common.model.service import Canary, ReplicatedJob
 from common.projectfiles.deployed import DeployedContent, DeployedPaths
-from manager.stacks.former_files import keep_former_files, release_former_files
+from manager.stacks.paths.former_files import keep_former_files, release_former_files
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.manifests import (

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.model import Autoscale, ServiceSpec, Task, TaskState
 from common.model.service import Schedule, TaskRestartPolicy
 from manager.api.serializers import task_json
-from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
+from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
 from manager.state.health import DEGRADED, HEALTHY, assess_health
 from manager.state.problems import find_task_problem
 from manager.state.runs import COMPLETE, FAILED

@@ -6,10 +6,10 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import Deployment, Service, Stack, TaskState
 from manager.loops.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
-from manager.stacks.one_off import OneOffOptions
-from manager.stacks.planner import plan_deploy, plan_one_off
-from manager.stacks.rerun import start_service
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.planner import plan_deploy, plan_one_off
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.services.one_off import OneOffOptions
+from manager.stacks.services.rerun import start_service
 from manager.state.vault import Vault
 from tests.simulation.cluster import Simulation
 

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from common.errors import Conflict, ShoalError
 from common.model import Network, Service, SlotPin, Stack, Task, TaskState, Volume
 from common.model.service import Dependency
-from manager.stacks.rerun import start_service
-from manager.stacks.service_removal import plan_service_removal
-from manager.stacks.teardown import plan_stack_removal, remove_in_order
+from manager.stacks.removal.service_removal import plan_service_removal
+from manager.stacks.removal.teardown import plan_stack_removal, remove_in_order
+from manager.stacks.services.rerun import start_service
 from manager.state.health import assess_health
 from manager.state.slots import should_task_run
 from manager.state.stop_order import mark_stopped_in_order

@@ -34,9 +34,9 @@ from common.model import (
 from common.model.shared import Mount
 from common.model.volume_copy import VolumeCopy
 from manager.loops.previews import PreviewRemovalLoop
-from manager.stacks.planner import plan_deploy
-from manager.stacks.teardown import plan_stack_removal
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.removal.teardown import plan_stack_removal
 from manager.state.preview_objects import describe_removal_blockers, is_image_name_kept
 from manager.state.preview_volumes import without_removed_previews
 from manager.state.vault import Vault

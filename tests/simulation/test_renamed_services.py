@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.api.parse import encode_base64_json_header
 from common.model import Deployment, Node, Service, Task, TaskState
 from common.model.slot_pin import AnonymousVolume
-from manager.stacks.no_start import without_starting_services
+from manager.stacks.deploys.no_start import without_starting_services
 from manager.state.health import assess_health
 from manager.state.pull_credentials import credentials_seal_id
 from manager.store.base import PutObject

@@ -12,7 +12,7 @@ from common.model.shared import Mount
 from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
-from manager.stacks.one_off import OneOffOptions, derive_one_off_spec
+from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
 from manager.store.base import PutObject
 from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from common.model import Deployment, Node, Volume
 from common.volume_retention import VolumeScope
-from manager.stacks.planner import plan_deploy
-from manager.stacks.teardown import plan_stack_removal
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.removal.teardown import plan_stack_removal
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, GitOpsSource, Network, PinnedImage, Secret, Service, Stack, Task, TaskState
-from manager.stacks.builds import queue_commit, start_attempt
-from manager.stacks.capacity import add_capacity_errors_to_plan
-from manager.stacks.gitops import enable_gitops_sync, plan_commit_deploy
-from manager.stacks.plan import DeployRejected
-from manager.stacks.planner import PlannedDeploy, plan_deploy
-from manager.stacks.teardown import plan_stack_removal
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
+from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
+from manager.stacks.gitops.builds import queue_commit, start_attempt
+from manager.stacks.gitops.gitops import enable_gitops_sync, plan_commit_deploy
+from manager.stacks.plans.plan import DeployRejected
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.removal.teardown import plan_stack_removal
 from manager.state.health import assess_health
 from manager.state.runs import start_job_run
 from manager.state.slots import should_task_run

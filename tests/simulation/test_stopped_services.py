@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Service, TaskState, Volume
 from manager.api.merged_logs import find_replaced_task_ids
-from manager.stacks.no_start import without_starting_services
-from manager.stacks.planner import plan_deploy
-from manager.stacks.rerun import start_service
-from manager.stacks.service_removal import plan_service_removal
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.no_start import without_starting_services
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.removal.service_removal import plan_service_removal
+from manager.stacks.services.rerun import start_service
 from manager.state.health import assess_health
 from manager.state.vault import Vault
 from manager.store.base import PutObject

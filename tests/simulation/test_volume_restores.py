@@ -15,9 +15,9 @@ from common.model import Cluster, Node, NodeSpec, NodeStatus, Service, Target, T
 from common.model.volume_restore import STOPPING, VolumeRestore
 from manager.controllers.runner import run_controllers
 from manager.controllers.volume_restores import VolumeRestoreController
-from manager.stacks.rerun import start_service
-from manager.stacks.teardown import plan_stack_removal, remove_in_order
-from manager.stacks.volume_restore import begin_restore, find_restore_blockers, finish_restore, store_restore
+from manager.stacks.removal.teardown import plan_stack_removal, remove_in_order
+from manager.stacks.services.rerun import start_service
+from manager.stacks.volumes.volume_restore import begin_restore, find_restore_blockers, finish_restore, store_restore
 from manager.state.vault import Vault
 from manager.state.volume_restores import find_restore
 from manager.store.base import PutObject, Store, StoreView

@@ -2,7 +2,7 @@
 
 All checkouts push to the same tag, and so do the stacks of a file with `image`, so the tag does not show whose code it holds. A build
 belongs to the checkout and stack that made it, and to every checkout with the same build inputs, such as the next job of a CI pipeline.
-The managers record the builds of deploys (manager/stacks/deployed_builds.py), which only --no-build can pass on to another stack.
+The managers record the builds of deploys (manager/stacks/checkouts/deployed_builds.py), which only --no-build can pass on to another stack.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lets a terminal choose whether a moved tag gives a service with data another image (manager/stacks/moved_tags.py)."""
+"""Lets a terminal choose whether a moved tag gives a service with data another image (manager/stacks/services/moved_tags.py)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Declares the deployment plan that managers return (manager/stacks/plan.py), and formats it for display."""
+"""Declares the deployment plan that managers return (manager/stacks/plans/plan.py), and formats it for display."""
 
 from __future__ import annotations
 

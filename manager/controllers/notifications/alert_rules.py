@@ -29,7 +29,7 @@ from manager.findings.finding import (
 )
 from manager.findings.previews import PREVIEW_ALERT_PREFIX
 from manager.findings.stacks import STACK_ALERT_PREFIX
-from manager.stacks.deploy_history import deploy_of_build
+from manager.stacks.history.deploy_history import deploy_of_build
 from manager.state.canary import awaits_approval
 from manager.state.health import HEALTHY, assess_health
 from manager.state.progress_lookup import current_progress

@@ -25,7 +25,7 @@ from manager.auth.ca import removal
 from manager.auth.ca.authority import initialize_ca
 from manager.recovery.backup.lost_nodes import replace_lost_nodes
 from manager.stacks.compose_import.transitions import abandon_import
-from manager.stacks.volume_restore import finish_restore
+from manager.stacks.volumes.volume_restore import finish_restore
 from manager.state.bootstrap import new_manager_node
 from manager.state.compose_imports import active_imports
 from manager.state.vault import Vault

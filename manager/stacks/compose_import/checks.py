@@ -12,7 +12,7 @@ from common.specs.bind_mounts import can_hold_data, read_only_host_paths
 from common.text.image_reference import parse_reference
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.compose_import.mounts import container_spec_of
-from manager.stacks.translate import PreparedDeployment
+from manager.stacks.plans.translate import PreparedDeployment
 from manager.state.lookup import node_name
 
 

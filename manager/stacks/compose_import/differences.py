@@ -12,7 +12,7 @@ from common.specs.bind_mounts import paths_overlap
 from manager.stacks.compose_import.checks import has_same_image_name
 from manager.stacks.compose_import.mounts import MountMatcher, container_spec_of
 from manager.stacks.compose_import.networks import Specs, compare_networks
-from manager.stacks.translate import PreparedDeployment
+from manager.stacks.plans.translate import PreparedDeployment
 from manager.store.base import StoreView
 from manager.store.host_path_keys import overlap_keys
 

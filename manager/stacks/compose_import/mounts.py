@@ -19,7 +19,7 @@ from common.model.shared import Mount
 from common.project_paths import display_path, is_files_image, path_of_volume
 from common.protocol.compose_import_api import digest_value
 from common.specs.bind_mounts import can_hold_data, is_within, mount_host_path
-from manager.stacks.translate import PreparedDeployment
+from manager.stacks.plans.translate import PreparedDeployment
 
 
 def container_spec_of(spec: ServiceSpec) -> ContainerSpec:

@@ -9,7 +9,7 @@ from common.model import Network, Service, ServiceSpec
 from common.model.compose_import import ComposeContainer, ComposeNetwork, FoundComposeProject, ImportDifference
 from common.web.service_routes import closed_traefik_paths, explicit_web_routes, traefik_routes
 from manager.stacks.compose_import.mounts import container_spec_of
-from manager.stacks.translate import PreparedDeployment
+from manager.stacks.plans.translate import PreparedDeployment
 from manager.state.lookup import summarize_names
 from manager.store.base import StoreView
 

@@ -29,7 +29,7 @@ from common.model.compose_import import (
 )
 from common.protocol.compose_import_api import ImportReport
 from common.specs.bind_mounts import read_only_host_paths
-from manager.stacks.teardown import plan_stack_removal, remove_in_order
+from manager.stacks.removal.teardown import plan_stack_removal, remove_in_order
 from manager.state import health
 from manager.state.compose_imports import store_import
 from manager.state.progress import is_ready, monitor_deadline

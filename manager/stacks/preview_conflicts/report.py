@@ -24,11 +24,11 @@ from common.model import (
     ServiceSpec,
 )
 from common.previews import PREVIEW_HOST_VARIABLE, preview_hostname
-from manager.stacks.plan import DeployRejected
+from manager.stacks.plans.plan import DeployRejected
+from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.preview_conflicts.object_fixes import fix_declared_object
 from manager.stacks.preview_conflicts.override_file import OverrideFile
 from manager.stacks.preview_conflicts.service_fixes import ServiceFixer
-from manager.stacks.translate import PreparedDeployment
 from manager.store.base import StoreView
 from manager.validation.confinement_policy import PolicyViolation, Violation
 from manager.validation.normalization import normalize_spec

@@ -35,7 +35,7 @@ RAISING_MODULES = [
     "cli/stack/build/image_sources.py",
     "common/projectfiles/conflicts.py",
     "common/projectfiles/replaced.py",
-    "manager/stacks/shared_volumes.py",
+    "manager/stacks/volumes/shared_volumes.py",
 ]
 
 

@@ -31,10 +31,10 @@ from manager.auth.ca.removal import node_removal_changes
 from manager.dispatcher.volume_placements import volume_placement_for_node
 from manager.dispatcher.volume_states import volume_placement_changes
 from manager.recovery.backup.restoring import build_restored_state
-from manager.stacks.planner import plan_deploy
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.removal.teardown import plan_stack_removal
 from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision
-from manager.stacks.teardown import plan_stack_removal
-from manager.stacks.translate import prepare_deployment
 from manager.state.node_data import record_node_losses
 from manager.state.references import find_references
 from manager.state.specs import task_spec

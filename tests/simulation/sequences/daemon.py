@@ -18,7 +18,7 @@ from manager.api.server import create_local_app
 from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.stacks.volume_restore import begin_restore
+from manager.stacks.volumes.volume_restore import begin_restore
 from tests.simulation.sequences.builder import SimulatedBuilder
 from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.docker import SimulatedDocker

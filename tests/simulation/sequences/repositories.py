@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from cli.api.client import DaemonClient
 from cli.follow.checkout import deploy_checkout
 from common.model import Stack
-from manager.stacks.build_log import BuildLog
-from manager.stacks.builds import find_attempt, finish_attempt, queue_commit, start_attempt, with_build
-from manager.stacks.gitops import read_variables_version
+from manager.stacks.gitops.build_log import BuildLog
+from manager.stacks.gitops.builds import find_attempt, finish_attempt, queue_commit, start_attempt, with_build
+from manager.stacks.gitops.gitops import read_variables_version
 from manager.store.base import PutObject
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.world import VAULT, World

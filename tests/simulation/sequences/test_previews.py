@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from common.model import Preview, StackVariables
-from manager.stacks.variables import _read_own_set, read_inherited_variables
+from manager.stacks.variables.variables import _read_own_set, read_inherited_variables
 from manager.store.base import DeleteObject
 from tests.simulation.sequences.preview_project import CONFLICTS
 from tests.simulation.sequences.preview_steps import UPDATES
@@ -41,7 +41,7 @@ INJECTED_BUGS = {  # by invariant: a sequence, a function and its replacement
     ),
     "preview-gets-only-its-variables": (
         f"variable set production; {UP}",
-        "manager.stacks.variables.read_inherited_variables",
+        "manager.stacks.variables.variables.read_inherited_variables",
         lambda view, stack, vault: _read_own_set(view, "shop", vault).layer_over(
             read_inherited_variables(view, stack, vault)
         ),

@@ -36,7 +36,7 @@ def test_change_of_another_stack_is_caught(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_rename_that_ends_maintenance_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.stacks.maintenance._find_successors", lambda *_: set())
+    monkeypatch.setattr("manager.stacks.services.maintenance._find_successors", lambda *_: set())
     check_violation(MAINTENANCE, "^maintenance-persists:")
 
 

@@ -5,7 +5,9 @@ from msgspec.structs import replace
 
 from cli.stack.watch.progress import RevisionConvergence
 from manager.loops import updater
-from manager.stacks import builds, partial_deploy, planner, volume_restore
+from manager.stacks.deploys import partial_deploy, planner
+from manager.stacks.gitops import builds
+from manager.stacks.volumes import volume_restore
 from manager.state import dependencies, path_files
 from manager.store.base import PutObject
 from tests.simulation import volumes
@@ -249,17 +251,17 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "rollback mounts no later volume": (
         "written-data-is-visible",
         "rollbacks after new paths",
-        ("manager.stacks.project_paths.with_nested_volumes", lambda view, spec, *_: spec),
+        ("manager.stacks.paths.project_paths.with_nested_volumes", lambda view, spec, *_: spec),
     ),
     "restored service inherits nothing": (
         "written-data-is-visible",
         "restored image volume",
-        ("manager.stacks.services.find_former_services", lambda *_: []),
+        ("manager.stacks.services.services.find_former_services", lambda *_: []),
     ),
     "second data store starts": (
         "second-data-store-is-refused",
         "second stack, and down with a dropped volume",
-        ("manager.stacks.planner.check_no_second_data_store", lambda *_: None),
+        ("manager.stacks.deploys.planner.check_no_second_data_store", lambda *_: None),
     ),
     "VIP holds nothing": (
         "clients-wait",
@@ -294,7 +296,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "plan hides a volume move": (
         "no-unplanned-(restart|move)",
         "planned volume move",
-        ("manager.stacks.side_effects._find_volume_moves", lambda *_: ()),
+        ("manager.stacks.deploys.side_effects._find_volume_moves", lambda *_: ()),
     ),
     "clone silently drops variables": (
         "checkouts-agree",
@@ -329,7 +331,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "last commit counts as serving": (
         "serving-commit-is-true",
         "followed stack",
-        ("manager.stacks.serving.find_running_revision", lambda stack, _: stack.current_revision),
+        ("manager.stacks.history.serving.find_running_revision", lambda stack, _: stack.current_revision),
     ),
     "prune ignores revisions": (
         "prune-keeps-needed-data",

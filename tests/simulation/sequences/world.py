@@ -29,8 +29,8 @@ from common.reasons import Reason
 from common.specs.project_mounts import project_volume_images
 from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
-from manager.stacks.rotated_service import keep_rotated_values
-from manager.stacks.volume_restore import find_restore_blockers, finish_restore
+from manager.stacks.rollbacks.rotated_service import keep_rotated_values
+from manager.stacks.volumes.volume_restore import find_restore_blockers, finish_restore
 from manager.state import holds, path_files
 from manager.state.slots import should_task_run
 from manager.state.specs import task_spec

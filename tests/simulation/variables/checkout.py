@@ -26,7 +26,7 @@ def decline(question: str) -> str:
 @contextmanager
 def older_manager() -> Iterator[None]:
     """Have the client store variables and record templates in the formats of 0.3.0."""
-    with patch("manager.stacks.deployed_variables.find_outdated_manager", return_value="old"):
+    with patch("manager.stacks.deploys.deployed_variables.find_outdated_manager", return_value="old"):
         yield
 
 

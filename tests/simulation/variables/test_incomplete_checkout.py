@@ -24,7 +24,9 @@ def origin_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatc
         monkeypatch.setattr("cli.stack.commit.request.with_sources", lambda _project, _sections, templates: templates)
     if request.param == "0.2.0":
         monkeypatch.setattr("cli.stack.commit.request.describe_origin", lambda project: project.files.as_origin())
-        monkeypatch.setattr("manager.stacks.deployed_variables.find_outdated_manager", find_manager_without_sources)
+        monkeypatch.setattr(
+            "manager.stacks.deploys.deployed_variables.find_outdated_manager", find_manager_without_sources
+        )
 
 
 def deploy_and_clone(laptop: Checkout, clone: Checkout, tracked: dict[str, str], ignored: dict[str, str]) -> None:

@@ -24,7 +24,7 @@ def deploy(checkout: Checkout, settings: str = "", **paths: str) -> list[str]:
 
 
 def older_client() -> AbstractContextManager:
-    return patch("manager.stacks.project_paths.find_path_histories", return_value={})
+    return patch("manager.stacks.paths.project_paths.find_path_histories", return_value={})
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def test_move_outlasts_its_service_its_setting_and_the_stack(laptop: Checkout, c
 
 
 def test_move_under_an_older_manager_is_recovered_from_the_revisions(laptop: Checkout) -> None:
-    with patch("manager.stacks.path_histories._record_history"):
+    with patch("manager.stacks.paths.path_histories._record_history"):
         deploy(laptop, db="a")
         deploy(laptop, MOVE, db="b")
         deploy(laptop)

@@ -165,7 +165,7 @@ def test_variables_that_were_applied_during_the_build_still_stop_it(laptop: Chec
 def test_deploy_gives_up_if_it_is_always_overtaken(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     write(laptop)
     monkeypatch.setattr(pipeline, "MAX_COMMIT_ATTEMPTS", 3)
-    with patch("manager.stacks.deployed_variables.identify_revision", return_value="earlier") as identify:
+    with patch("manager.stacks.deploys.deployed_variables.identify_revision", return_value="earlier") as identify:
         assert "has changed since this deploy was checked" in laptop.shoal(UP, 1)
     assert identify.call_count == 3
     assert laptop.cluster.get(STACK_PATH) is None
@@ -174,6 +174,6 @@ def test_deploy_gives_up_if_it_is_always_overtaken(laptop: Checkout, monkeypatch
 def test_deploy_is_not_checked_again_if_the_manager_names_no_revision(laptop: Checkout, clone: Checkout) -> None:
     write(laptop, 1)
     write(clone, 2)
-    with patch("manager.stacks.deployed_variables.identify_revision", return_value=None):
+    with patch("manager.stacks.deploys.deployed_variables.identify_revision", return_value=None):
         assert overtake(laptop, lambda: clone.shoal(UP)).code == 0
     assert release(laptop) == "1"

@@ -9,7 +9,7 @@ from common.model.stack import FAILED, ServiceProgress, StackSpec
 from common.protocol.checkup import ERROR
 from manager.controllers.notifications.alert_rules import build_alerts
 from manager.findings.finding import Finding, Kind
-from manager.stacks.history import build_stack_history
+from manager.stacks.history.history import build_stack_history
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from worker.agent.exit_message import describe_oom_kill

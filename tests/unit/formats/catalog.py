@@ -82,7 +82,7 @@ import manager.recovery.backup.restoring
 import manager.recovery.migration.endpoints
 import manager.recovery.migration.store_location
 import manager.scheduling.scheduler.usage
-import manager.stacks.plan
+import manager.stacks.plans.plan
 import manager.state.audit
 import manager.state.cluster_credentials
 import manager.state.task_counts
@@ -476,7 +476,7 @@ API: dict[str, Any] = {
     "encryption request": manager.api.data_path.encryption.EncryptionRequest,
     "rebalance request": manager.api.balance.RebalanceRequest,
     "job run request": manager.api.job_runs.RunJobRequest,
-    "stack plan": manager.stacks.plan.DeployPlan,
+    "stack plan": manager.stacks.plans.plan.DeployPlan,
     "watched node": manager.api.summaries.NodeSummary,
     "watched service": manager.api.summaries.ServiceSummary,
     "watched task": manager.api.summaries.TaskSummary,

@@ -27,7 +27,7 @@ from common.protocol.assignment_journal import merge_assignments
 from common.template.functions import DOCKER_FUNCTIONS
 from manager.api import events, watch
 from manager.metrics import MetricsEndpoint
-from manager.stacks import teardown
+from manager.stacks.removal import teardown
 from manager.state import audit, lookup
 from manager.store import codec
 from manager.store.base import CommitEvent, DeleteObject, ObjectChange, PutObject

@@ -21,7 +21,7 @@ from common.responses.plans import Plan
 from common.responses.project_files import FileCheckJson
 from common.responses.status import RestartsJson
 from manager.api.users import IssuedCredential
-from manager.stacks.plan import DeployPlan
+from manager.stacks.plans.plan import DeployPlan
 from manager.state.recent_restarts import RecentRestarts
 from worker.api.backup_targets import BackupTargetCreatedResponse, BackupTargetSummary
 from worker.storage.backups.snapshots import BackupSnapshot

@@ -24,9 +24,9 @@ from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.stacks.compose_import.networks import compare_networks
 from manager.stacks.compose_import.planning import check_nothing_left_behind, describe_possible_projects, plan_import
 from manager.stacks.compose_import.transitions import abandon_import, advance_import
-from manager.stacks.planner import plan_deploy
-from manager.stacks.teardown import plan_stack_removal
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.removal.teardown import plan_stack_removal
 from manager.state.compose_imports import active_imports, store_import
 from manager.state.slot_pins import new_slot_pin, pin_id
 from manager.state.vault import Vault

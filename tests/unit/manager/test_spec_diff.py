@@ -3,7 +3,7 @@
 import msgspec
 
 from common.model import ServiceSpec
-from manager.stacks.spec_diff import diff_service_specs
+from manager.stacks.plans.spec_diff import diff_service_specs
 
 
 def test_defaults_that_a_client_sent_back_are_not_changes():

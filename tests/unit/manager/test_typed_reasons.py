@@ -13,8 +13,8 @@ from common.model.compose_import import REVERTING, STARTING, VERIFYING, ComposeI
 from common.protocol.compose_import_api import ImportReport
 from common.reasons import ERROR_CODE_HEADER, ErrorCode, Reason
 from manager.stacks.compose_import.transitions import advance_import
-from manager.stacks.planner import plan_deploy
-from manager.stacks.translate import prepare_deployment
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.translate import prepare_deployment
 from manager.state.compose_imports import active_imports, store_import
 from manager.state.health import assess_health
 from manager.state.task_condition import TaskCondition, classify_task

@@ -28,7 +28,7 @@ from common.model import (
 from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api import stacks
 from manager.loops.rollback import UpdateFailure, roll_back_service
-from manager.stacks.translate import PreparedDeployment, prepare_deployment
+from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import deploy_request, forwarded_headers, project

@@ -24,8 +24,8 @@ from manager.controllers.stack_builds import StackBuildController
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.findings.finding import Kind
 from manager.findings.stacks import stack_findings
-from manager.stacks.build_log import MAX_COMPRESSED_SIZE
-from manager.stacks.builds import with_build
+from manager.stacks.gitops.build_log import MAX_COMPRESSED_SIZE
+from manager.stacks.gitops.builds import with_build
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import forwarded_headers
 from tests.harness.controllers import SteppedController

@@ -1,0 +1,1 @@
+"""Records which checkout supplied a stack's settings and images."""

@@ -1,0 +1,107 @@
+"""Keeps the sources of a stack's settings through `shoal down`, because its data can depend on an uncommitted password.
+
+They are encrypted, because a weak password could be guessed from its digest.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from common.compose.service_names import cluster_service_name
+from common.compose.variables import PROJECT_TEMPLATE
+from common.errors import Unavailable
+from common.model import Service, StackVariables
+from common.model.feature_gates import STACK_VARIABLES
+from common.volume_retention import VolumeScope, deletes_attached_volumes
+from manager.stacks.checkouts.deployed_sources import describe_sources
+from manager.stacks.revisions import find_stack, unseal_templates
+from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record
+from manager.stacks.variables.variables import create_variables_record
+from manager.state.data_images import has_service_data
+from manager.state.vault import Vault
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.validation.version_skew import find_outdated_manager
+
+SourcesByObject = dict[str, dict[str, Any]]  # see describe_sources()
+
+
+def find_former_sources(view: StoreView, name: str, vault: Vault) -> SourcesByObject:
+    """Return the sources of the objects that have not been deployed since the stack's removal."""
+    record = find_variables_record(view, name)
+    if record is None or not record.sealed_sources:
+        return {}
+    try:
+        former = msgspec.json.decode(vault.unseal(record.id, record.sealed_sources), type=SourcesByObject)
+    except Unavailable:  # an older leader rotated the key without them
+        return {}
+
+    stack = find_stack(view, name)
+    revisions = stack.revisions if stack else []
+    if revisions and revisions[0].number > 1:
+        return {}  # a pruned revision may have deployed any of them
+    for revision in revisions:
+        former.pop(PROJECT_TEMPLATE, None)
+        for section, entries in revision.project.items():
+            for key in entries:
+                former.pop(f"{section}.{key}", None)
+    return former
+
+
+def record_stack_removal(
+    view: StoreView, name: str, vault: Vault, *, removes_volumes: bool, scope: VolumeScope | None = None
+) -> list[Change]:
+    """Return the changes after which the sources and the variables' scope no longer depend on the stack's revisions."""
+    sources = {} if removes_volumes and scope is None else _find_sources_to_keep(view, name, vault)
+    if removes_volumes:
+        sources = {owner: source for owner, source in sources.items() if _keeps_data(name, owner, scope)}
+    record = find_variables_record(view, name)
+    if record is None:
+        if not sources or not _can_create_record(view, name):
+            return []
+        record = create_variables_record(view, name)
+
+    sealed = vault.seal(record.id, msgspec.json.encode(sources)) if sources else b""
+    updated = replace(
+        record,
+        sealed_sources=sealed,
+        scope=find_scope_to_record(view, record, vault),
+        unset_at_removal=_list_unset_variables(view, record, vault),
+    )
+    if not (sources or record.variables or record.empty_files or record.unapproved_user):
+        return [DeleteObject(updated)]
+    return [] if updated == record else [PutObject(updated)]
+
+
+def _list_unset_variables(view: StoreView, record: StackVariables, vault: Vault) -> list[str]:
+    """The next deploy is allowed to leave these at their defaults again (cli/stack/checks/first_deploy_variables.py)."""
+    stack = find_stack(view, record.spec.name)
+    if stack is None or not stack.revisions:
+        return record.unset_at_removal
+    templates = unseal_templates(stack, stack.current_revision, vault).values()
+    return sorted({name for template in templates for name, value in template.values.items() if not value})
+
+
+def _keeps_data(stack: str, owner: str, scope: VolumeScope | None) -> bool:
+    section, _, key = owner.partition(".")
+    return section == "services" and not deletes_attached_volumes(cluster_service_name(stack, key), scope)
+
+
+def _can_create_record(view: StoreView, name: str) -> bool:
+    """Neither an older manager nor a name that differs only in case is allowed to fail the removal."""
+    return not find_outdated_manager(view, STACK_VARIABLES) and not view.find(StackVariables, "name", name)
+
+
+def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesByObject:
+    sources = find_former_sources(view, name, vault)
+    stack = find_stack(view, name)
+    has_data = any(has_service_data(view, service.spec) for service in view.find(Service, "stack", name))
+    if stack and (has_data or sources):
+        for owner, template in unseal_templates(stack, stack.current_revision, vault).items():
+            sources[owner] = describe_sources(template)
+            del sources[owner]["Unstorable"]  # these are values
+
+    has_edits = any(source.get("Edits") for entry in sources.values() for source in entry["Sources"])
+    return sources if has_edits else {}

@@ -1,0 +1,1 @@
+"""Records the builds and deploys of stacks that follow a Git repository."""

@@ -1,0 +1,252 @@
+"""Store changes for GitOps sync: enable it for a stack, deploy a commit, and disable it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from msgspec.structs import replace
+
+from common.auth.caller import DEPLOY, Caller, current_caller
+from common.compose.images import KEEP_OFFICIAL
+from common.errors import Conflict, InvalidArgument, NotFound
+from common.fs.gitsource import normalize_git_url
+from common.ids import random_object_id
+from common.masking import mask_credentials
+from common.model import (
+    SECOND,
+    ClusterCredentials,
+    GitOpsSource,
+    Secret,
+    Service,
+    Stack,
+    StackSpec,
+    StackVariables,
+    User,
+)
+from common.model.feature_gates import STACK_BUILDS
+from common.model.stack import BUILDING, DEPLOYED, FAILED
+from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
+from common.text.commits import format_commit
+from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
+from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
+from manager.stacks.history.deploy_history import deploy_of_build
+from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.revisions import find_stack
+from manager.state import pull_credentials
+from manager.state.commit_inputs import find_restricting_user, find_unapproved_user
+from manager.state.previews import find_group_of_stack, find_preview_group
+from manager.state.vault import Vault
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.validation.confinement import confine_deploy_user_spec
+from manager.validation.version_skew import check_managers_support
+
+_INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
+
+
+def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
+    """Validate and normalize GitOps settings. Raises InvalidArgument."""
+    if not source.branch.isprintable() or _INVALID_BRANCH_CHARS & {*source.branch}:
+        raise InvalidArgument(f"invalid branch {source.branch!r}: specify a branch name, such as main")
+    if not source.path.strip("/") or "\0" in source.path:
+        raise InvalidArgument(f"invalid path {source.path!r}: specify the path of the compose file in the repository")
+    if source.every < SECOND:
+        raise InvalidArgument("the polling interval must be at least 1s")
+    if source.timeout < SECOND:
+        raise InvalidArgument("the build timeout must be at least 1s")
+    return replace(source, url=normalize_git_url(source.url))
+
+
+def enable_gitops_sync(
+    view: StoreView,
+    name: str,
+    source: GitOpsSource,
+    vault: Vault,
+    credentials: str = "",
+    ids: Callable[[], str] = random_object_id,
+) -> list[Change]:
+    """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound.
+
+    A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
+    It also keeps the SSH host keys, each of which is recorded with its host.
+    """
+    _check_not_preview(view, name)
+    stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
+    previous = stack.follow or GitOpsSource()
+    source = replace(source, branch=source.branch or previous.branch, user=source.user or previous.user)
+    if source.secret:
+        git_repository_secret(view, source)
+    if source.user or source.timeout != GitOpsSource().timeout:
+        check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
+    if source.user:
+        _require_deploy_user(view, name, source)
+
+    stack = cancel_build(stack, "the repository settings changed", view.now)
+    stack = replace(stack, sync_requests=stack.sync_requests + 1)
+    if stack.follow is None:
+        stack = replace(stack, is_new_follow=True)
+    sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
+    if not credentials and source.url == previous.url:
+        sealed = stack.credentials
+    with_previous_polling = replace(source, every=previous.every, timeout=previous.timeout, secret=previous.secret)
+    is_only_polling = source != previous and with_previous_polling == previous
+    # Deploying the commit again would undo `up` or a rollback.
+    commit = stack.commit if is_only_polling and not credentials else ""
+    return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
+
+
+def _check_not_preview(view: StoreView, name: str) -> None:
+    if group := find_preview_group(view, name) or find_group_of_stack(view, name):
+        raise Conflict(
+            f"{name} cannot follow a repository, because previews and their groups do not support that: "
+            f"deploy each preview from CI with `shoal up -p {group.spec.name}-NUMBER`"
+        )
+
+
+def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
+    """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
+    stack = cancel_build(require_followed_stack(view, name), "the stack stopped following the repository", view.now)
+    unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"")
+    return [PutObject(unsynced) if stack.revisions else DeleteObject(stack)]
+
+
+def require_followed_stack(view: StoreView, name: str) -> Stack:
+    stack = find_stack(view, name)
+    if stack is None or stack.follow is None:
+        raise NotFound(f"stack {name} does not follow a repository", ("stack", name))
+    return stack
+
+
+def git_repository_secret(view: StoreView, source: GitOpsSource) -> Secret:
+    """Return the secret used to access the repository. Raises NotFound."""
+    secret = next(iter(view.find(Secret, "name", source.secret)), None)
+    if secret is None:
+        raise NotFound(
+            f"secret {source.secret} does not exist: create it with `shoal secret create {source.secret} FILE`"
+        )
+    return secret
+
+
+def find_build_caller(view: StoreView, stack: Stack) -> Caller:
+    """Return the identity with which the repository's commits are built and deployed. Raises NotFound, InvalidArgument."""
+    assert stack.follow is not None
+    if stack.follow.user:
+        return _require_deploy_user(view, stack.spec.name, stack.follow)
+    if user := find_unapproved_user(view, stack):
+        _check_aliases_kept(view, stack)
+        return Caller(user, DEPLOY, (stack.spec.name,))
+    return Caller(mask_credentials(stack.follow.url))
+
+
+def describe_unapproved_changes(view: StoreView, stack: Stack) -> str:
+    """Explain why the commits of a follow without --user are restricted. Return "" if they are not."""
+    user = find_restricting_user(view, stack)
+    if not user:
+        return ""
+    return (
+        f"Commits have the deploy role, because user {user} changed the stack's variables, files or images. "
+        f"To restore the admin role, an admin reviews them and runs `shoal stack sync --approve {stack.spec.name}`."
+    )
+
+
+def _check_aliases_kept(view: StoreView, stack: Stack) -> None:
+    """Raise Conflict if the deploy role would remove a name at which other stacks may reach a service."""
+    for service in view.find(Service, "stack", stack.spec.name):
+        if confine_deploy_user_spec(view, service.spec).task_template != service.spec.task_template:
+            raise Conflict(f"service {service.spec.name} needs the admin role for its alias on a shared network")
+
+
+def _require_deploy_user(view: StoreView, stack: str, source: GitOpsSource) -> Caller:
+    user = next((user.spec for user in view.find(User, "name", source.user)), None)
+    if user is None:
+        command = f"shoal user create --role deploy --stack {stack} --token {source.user}"
+        raise NotFound(f"user {source.user} does not exist: create it with `{command}`")
+    if user.role != DEPLOY or stack not in user.stacks:
+        raise InvalidArgument(
+            f"user {user.name} does not have the deploy role for stack {stack}: grant it with `shoal user update`"
+        )
+    return Caller(user.name, user.role, tuple(user.stacks))
+
+
+def read_variables_version(view: StoreView, stack: Stack) -> int:
+    return next((record.version.index for record in view.find(StackVariables, "name", stack.spec.name)), 0)
+
+
+def has_corrected_inputs(view: StoreView, stack: Stack) -> bool:
+    """Return whether a requested sync deploys the last commit again. Polls never do: a stored variable may not be meant to apply yet."""
+    build = stack.latest_build
+    if build is None or build.status != DEPLOYED:
+        return False
+    deploy = deploy_of_build(stack, build)
+    has_new_variables = build.variables_version != read_variables_version(view, stack)
+    if deploy.status == FAILED:
+        has_new_credentials = any(
+            each.updated_at > deploy.at and not each.error for each in view.all(ClusterCredentials)
+        )
+        return has_new_variables or (has_new_credentials and deploy.revision is stack.current_revision)
+    is_replaced = deploy.revision is None or deploy.revision.source != stack.current_revision.source
+    return has_new_variables and not is_replaced  # only --force undoes a rollback
+
+
+def with_following_note(view: StoreView, planned: PlannedDeploy, action: str, remedy: str) -> PlannedDeploy:
+    """Add to the plan of a manual `action` that the next commit replaces it, if the stack follows a repository."""
+    name = planned.plan.name
+    stack = find_stack(view, name)
+    if stack is None or stack.follow is None:
+        return planned
+    replacement = f"The next push to {stack.follow.branch or 'its default branch'}, whatever it changes,"
+    if stack.latest_build and seconds_until_attempt(stack, view.now) is not None:
+        replacement = f"The pending build of commit {format_commit(stack.latest_build.source.commit)}"
+    note = (
+        f"Stack {name} follows the Git repository {stack.follow.url}. {replacement} replaces this {action}. "
+        f"To keep it, {remedy}, or run `shoal stack follow --stop {name}`."
+    )
+    return planned._replace(plan=replace(planned.plan, notes=[*planned.plan.notes, note]))
+
+
+def create_poll_request(view: StoreView, stack: Stack, vault: Vault) -> PollRepositoryRequest:
+    assert stack.follow is not None
+    key = vault.unseal_secret(git_repository_secret(view, stack.follow)).spec.data if stack.follow.secret else b""
+    return PollRepositoryRequest(stack=stack.spec.name, follow=stack.follow, key=key, known_hosts=stack.known_hosts)
+
+
+def create_deploy_request(view: StoreView, stack: Stack, attempt: str, vault: Vault) -> DeployCommitRequest:
+    repository = create_poll_request(view, stack, vault)
+    return DeployCommitRequest(
+        repository=repository,
+        attempt=attempt,
+        caller=find_build_caller(view, stack),
+        credentials=pull_credentials.unseal_stack_credentials(vault, stack),
+    )
+
+
+def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> PlannedDeploy:
+    """Plan the deploy that ends a build, and record its commit in the same transaction. Raises Conflict, DeployRejected.
+
+    A commit does not start a stopped service that it leaves unchanged. Exited services run again only if it changes the stack.
+    """
+    deployment = prepared.deployment
+    stack = find_stack(view, prepared.name)
+    build = find_attempt(stack, deployment.build_attempt)
+    if stack is None or stack.follow is None or build is None or build.status != BUILDING:
+        raise Conflict(f"this build of stack {prepared.name} was canceled or restarted, so it cannot deploy")
+    if build.variables_version != read_variables_version(view, stack):
+        raise Conflict("the stack's stored variables changed during the build, which therefore starts again")
+    expected = find_build_caller(view, stack)  # the user may have lost access during the build
+    if expected.role == DEPLOY and current_caller().role != DEPLOY:
+        raise Conflict(f"user {expected.name} changed the stack during the build, which therefore starts again")
+
+    source = deployment.source or build.source
+    deployment = replace(deployment, author=stack.follow.url, source=source, moved_tags=KEEP_OFFICIAL)
+    prepared = prepared._replace(deployment=deployment)
+    note = f"commit {format_commit(source.commit)}"
+    plan_commit = partial(plan_deploy, view, prepared, vault, note=note, start_stopped=False)
+    planned = plan_commit(rerun_exited=False)
+    if planned.plan.changed:
+        planned = plan_commit()
+
+    revised = next((change.object for change in planned.changes if isinstance(change.object, Stack)), stack)
+    others = [change for change in planned.changes if not isinstance(change.object, Stack)]
+    deployed = replace(build, status=DEPLOYED, source=source, error="", revision=planned.plan.revision)
+    revised = with_build(replace(revised, commit=source.commit, is_new_follow=False), deployed)
+    return planned._replace(changes=[*others, PutObject(revised)])

@@ -1,0 +1,1 @@
+"""Keeps the data in a stack's project paths across deploys."""

@@ -1,0 +1,1 @@
+"""Defines plans, and derives and compares the specs in them."""

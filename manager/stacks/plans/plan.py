@@ -1,0 +1,74 @@
+"""Describes what a stack deploy changes. A plan serves both as the dry-run preview and as the result of a deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from common.compose.errors import ComposeError
+from common.errors import InvalidArgument
+from common.model.base import Spec
+from common.model.compose_import import ComposeImport
+from manager.stacks.plans.spec_diff import FieldChange
+
+
+class DeployPlanStep(Spec, frozen=True, kw_only=True):
+    """The planned action for one object: create, update, remove or keep.
+
+    `key` is the object's location in the compose file, such as "services.web". For an update, `restarts` counts the running tasks to
+    replace, and `restart_causes` lists the fields responsible. For "keep", `restarts` counts the finished tasks that run again.
+    `order` and `failure_action` describe how the tasks are replaced.
+    """
+
+    kind: str
+    name: str
+    action: str
+    key: str = ""
+    fields: list[FieldChange] = []
+    display_fields: list[FieldChange] = msgspec.field(name="Shown", default_factory=list)
+    restarts: int = 0
+    order: str = ""
+    order_reason: str = ""
+    previous_order: str = ""  # set if the deploy changes the order
+    failure_action: str = ""
+    canary_tasks: int = msgspec.field(name="First", default=0)
+    restart_causes: list[str] = msgspec.field(name="Why", default_factory=list)
+    scheduling_error: str = msgspec.field(name="Trouble", default="")
+
+
+class PlannedMove(Spec, frozen=True, kw_only=True):
+    volume: str
+    node: str
+
+
+class DeployPlan(Spec, frozen=True, kw_only=True, omit_defaults=False):
+    """The steps of a deploy. `revision` is the stack's revision after the deploy, even if nothing changes.
+
+    `no_start` confirms the deployment's field of that name, which earlier releases ignore.
+    `indirect_restarts` counts, by service name, the tasks that restart although their own definition is unchanged.
+    """
+
+    name: str
+    revision: int
+    changed: bool
+    steps: list[DeployPlanStep] = []
+    notes: list[str] = []
+    no_start: bool = False
+    moves: list[PlannedMove] = []
+    indirect_restarts: dict[str, int] = {}
+    restored_variables: list[str] | msgspec.UnsetType = msgspec.UNSET  # stored values that a rollback changes
+    restored_values: list[str] | msgspec.UnsetType = msgspec.UNSET  # other variables and secrets that it changes
+    compose_import: ComposeImport | msgspec.UnsetType = msgspec.field(name="Import", default=msgspec.UNSET)
+
+
+def format_service_note(key: str, text: str) -> str:
+    return f"service {key}: {text}"
+
+
+class DeployRejected(InvalidArgument):
+    """Reports all errors found in a project."""
+
+    def __init__(self, errors: Sequence[ComposeError]) -> None:
+        super().__init__("\n".join(error.message for error in errors))
+        self.errors = errors

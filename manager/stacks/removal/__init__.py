@@ -1,0 +1,1 @@
+"""Removes a stack or some of its services."""

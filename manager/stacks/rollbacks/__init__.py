@@ -1,0 +1,1 @@
+"""Chooses the variables and secrets that a rollback deploys."""

@@ -1,0 +1,1 @@
+"""Plans a stack's services, including those that were renamed or removed."""

@@ -1,0 +1,193 @@
+"""Decides whether a deploy follows a tag that has moved in its registry.
+
+A newer database may convert its files, after which no rollback works. A service with data therefore keeps a Docker Official Image
+until a pull is requested, as in Compose. Other tags are followed, because pushing one is how a CI pipeline releases.
+
+Services without data stay on the release of a service that keeps their image, so that a migration never runs ahead of its server.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.compose.images import ASK_FOR_DATA, FOLLOW_ALL, KEEP_FOR_DATA
+from common.compose.runtime_policy import runtime_policy
+from common.compose.service_names import compose_service_key
+from common.errors import Conflict
+from common.model import EPOCH, PinnedImage, Service, ServiceSpec
+from common.one_off import ONE_OFF_LABEL
+from common.specs.official_images import is_official_image
+from common.text.image_reference import ImageReference, parse_reference
+from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.revisions import find_stack
+from manager.state.data_images import find_previous_images, has_service_data
+from manager.store.base import StoreView
+
+
+class MovedTag(NamedTuple):
+    """Describes the tag of the service `key`. `old` has no digest if the service runs its node's image."""
+
+    key: str
+    reference: ImageReference
+    old: PinnedImage
+    new: PinnedImage
+
+    def describe(self) -> str:
+        name = self.reference.familiar_reference
+        return f"service {self.key}: {name} has moved from {_shorten(self.old)} to {_shorten(self.new)}"
+
+    def describe_kept(self, followers: Sequence[str]) -> str:
+        names = " ".join((self.key, *followers))
+        return (
+            f"service {self.key} has data, so it keeps {_shorten(self.old)}, although {self.reference.familiar_reference} is "
+            f"now {_shorten(self.new)}: to upgrade, run `shoal up --pull always {names}`"
+        )
+
+
+class _ResolvedTag(NamedTuple):
+    """Like MovedTag, but the tag can be unchanged, and `old` is None if the service has not used it."""
+
+    key: str
+    reference: ImageReference
+    old: PinnedImage | None
+    new: PinnedImage
+
+
+class UnconfirmedTags(Conflict):
+    """The client has asked to confirm new images for services with data."""
+
+    def __init__(self, tags: Sequence[MovedTag]) -> None:
+        self.descriptions = [tag.describe() for tag in tags]
+        super().__init__("\n".join(self.descriptions))
+
+
+def apply_moved_tag_policy(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
+    """Return the deployment with the previous digests that its services keep, and a note for each moved tag. Raises UnconfirmedTags."""
+    deployment = prepared.deployment
+    resolved = [*_list_resolved_tags(view, prepared)]
+    moved = [MovedTag(key, tag, old, new) for key, tag, old, new in resolved if old and old.digest != new.digest]
+    kept = _find_kept_for_data(view, prepared, moved)
+
+    images = {tag.key: tag.old for tag in kept}
+    notes = []
+    followers: defaultdict[str, list[str]] = defaultdict(list)
+    keepers = [*kept, *_find_unselected_keepers(view, prepared, resolved)]
+    named = {*deployment.only} - {*deployment.dependencies}
+    for each in resolved:
+        keeper = _find_keeper(each, keepers)
+        if keeper and each.key not in named and not has_service_data(view, prepared.services[each.key]):
+            images[each.key] = each.old or keeper.old
+            followers[keeper.key].append(each.key)
+            notes.append(f"service {each.key} keeps {_shorten(keeper.old)}, because it shares it with {keeper.key}")
+
+    notes += [tag.describe_kept(followers[tag.key]) for tag in kept]
+    notes += [tag.describe() for tag in moved if tag.key not in images]
+    deployment = replace(deployment, images=deployment.images | images, notes=[*deployment.notes, *notes])
+    return prepared._replace(deployment=deployment)
+
+
+def _find_kept_for_data(view: StoreView, prepared: PreparedDeployment, moved: Sequence[MovedTag]) -> list[MovedTag]:
+    policy = prepared.deployment.moved_tags
+    kept = []
+    unconfirmed = []
+    for tag in moved:
+        spec = prepared.services[tag.key]
+        pulled_at = prepared.deployment.resolved_tags[tag.key]
+        if not has_service_data(view, spec) or _is_pull_requested(view, prepared, spec, pulled_at):
+            continue
+        if is_official_image(tag.reference) or policy == KEEP_FOR_DATA:
+            kept.append(tag)
+        elif policy == ASK_FOR_DATA:
+            unconfirmed.append(tag)
+
+    if unconfirmed:
+        raise UnconfirmedTags(unconfirmed)
+    return kept
+
+
+def _find_unselected_keepers(
+    view: StoreView, prepared: PreparedDeployment, resolved: Sequence[_ResolvedTag]
+) -> Iterator[MovedTag]:
+    """Yield the services outside a partial deploy that would keep their image in a whole one."""
+    if not prepared.deployment.only:
+        return
+    official = {each.reference: each for each in resolved if is_official_image(each.reference)}
+    for service in view.find(Service, "stack", prepared.name):
+        spec = service.spec
+        key = compose_service_key(spec.name, spec.labels)
+        if key in prepared.services or ONE_OFF_LABEL in spec.labels or not has_service_data(view, spec):
+            continue
+        for tag in official.values():
+            old = _find_previous_pin(view, spec, service, tag.reference, tag.new)
+            pulled_at = prepared.deployment.resolved_tags[tag.key]
+            if old and old.digest != tag.new.digest and not _is_pull_requested(view, prepared, spec, pulled_at):
+                yield MovedTag(key, tag.reference, old, tag.new)
+
+
+def _find_keeper(tag: _ResolvedTag, keepers: Sequence[MovedTag]) -> MovedTag | None:
+    """Return a service that keeps the same image. A service that is new, as after `down`, joins any digest of its tag."""
+    candidates = (keeper for keeper in keepers if keeper.reference == tag.reference)
+    if tag.old is None:
+        return next((keeper for keeper in candidates if keeper.old.digest), None)
+    return next((keeper for keeper in candidates if keeper.old.digest == tag.old.digest), None)
+
+
+def _list_resolved_tags(view: StoreView, prepared: PreparedDeployment) -> Iterator[_ResolvedTag]:
+    deployment = prepared.deployment
+    deployed = {service.spec.name: service for service in view.find(Service, "stack", prepared.name)}
+    for key, spec in prepared.services.items():
+        container = spec.task_template.container_spec
+        new = deployment.images.get(key)
+        if key not in deployment.resolved_tags or container is None or new is None:
+            continue
+        if not runtime_policy(spec.labels).is_deployed_with_project:
+            continue
+
+        reference = parse_reference(container.image).with_default_tag()
+        old = _find_previous_pin(view, spec, deployed.get(spec.name), reference, new)
+        yield _ResolvedTag(key, reference, old, new)
+
+
+def _find_previous_pin(
+    view: StoreView, spec: ServiceSpec, existing: Service | None, tag: ImageReference, new: PinnedImage
+) -> PinnedImage | None:
+    """Return what `tag` stood for when the service or its data last used it."""
+    platforms = new.platforms
+    if existing is not None:
+        placement = existing.spec.task_template.placement
+        platforms = placement.platforms if placement else []
+
+    for image in find_previous_images(view, spec, existing):
+        previous = parse_reference(image).with_default_tag()
+        if previous._replace(digest="") == tag:
+            return PinnedImage(digest=previous.digest, platforms=platforms)
+    return None
+
+
+def _is_pull_requested(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpec, pulled_at: datetime) -> bool:
+    container = spec.task_template.container_spec
+    if prepared.deployment.moved_tags == FOLLOW_ALL or (container and container.pull_policy == "always"):
+        return True
+    return pulled_at > _last_image_change(view, prepared.name, compose_service_key(spec.name, spec.labels))
+
+
+def _last_image_change(view: StoreView, stack_name: str, key: str) -> datetime:
+    """Return when a revision last changed the service's digest. An earlier pull is spent, so a rollback is not undone."""
+    stack = find_stack(view, stack_name)
+    changed_at = EPOCH
+    digest = None
+    for revision in stack.revisions if stack else ():
+        current = revision.images.get(key, PinnedImage()).digest
+        if current != digest:
+            changed_at = revision.at
+            digest = current
+    return changed_at
+
+
+def _shorten(image: PinnedImage) -> str:
+    return image.digest.removeprefix("sha256:")[:12] or "its node's image"

@@ -1,0 +1,1 @@
+"""Stores a stack's variables, and resolves their references and scopes."""

@@ -1,0 +1,1 @@
+"""Checks, restores and removes a stack's volumes."""

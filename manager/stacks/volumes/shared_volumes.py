@@ -1,0 +1,160 @@
+"""Checks the volumes that a deploy shares with other stacks.
+
+Sharing is allowed, as in Docker Compose, and gets a warning. The exception is a second instance of a data store on the first one's
+files, which is what deploying a project under another name does to a volume with a fixed `name`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from common.compose.errors import ComposeError
+from common.compose.names import STACK_LABEL
+from common.compose.runtime_policy import runtime_policy
+from common.compose.service_names import compose_service_key
+from common.model import Node, Service, ServiceSpec
+from common.model.list_index import find_entries
+from common.model.shared import Mount
+from common.specs.bind_mounts import mount_host_path, normalize_host_path, paths_overlap
+from common.specs.volume_placement import has_volume_affinity, is_global, is_shared_storage
+from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.stacks.plans.plan import DeployRejected
+from manager.state.group_locations import find_task_nodes
+from manager.state.lookup import redact_if_hidden, stack_name_of
+from manager.state.slot_pins import without_shared_paths
+from manager.state.software import is_data_store
+from manager.state.volumes import pinned_volume_sources
+from manager.store.base import StoreView
+from manager.store.indices import TEMPLATE_KEY
+
+_PER_SERVICE_TEMPLATE = re.compile(r"\{\{[^}]*\.(Service\.|Task\.(ID|Name)\b)")
+
+
+def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> Iterable[str]:
+    """Warn about each service with a volume that another stack mounts too, except for external volumes that it only reads."""
+    warnings = []
+    for key, spec in services.items():
+        for mount in _mounts(spec):
+            if mount.external and mount.read_only:
+                continue
+            other = next((service for service, _ in _find_foreign_mounts(view, stack, mount)), None)
+            if other is not None:
+                access = "reads" if mount.read_only else "writes to"
+                owner = redact_if_hidden(view, other, f"stack {stack_name_of(other)}")
+                warnings.append(
+                    f"service {key} {access} volume {mount.source}, which {owner} uses too. For separate data, give the "
+                    "volume another `name`, or none"
+                )
+    return dict.fromkeys(warnings)
+
+
+def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
+    """Raise DeployRejected if a new data store would write the files of another stack's service of the same name."""
+    if errors := [*_find_second_data_stores(view, stack, services)]:
+        raise DeployRejected(errors)
+
+
+def _find_second_data_stores(
+    view: StoreView, stack: str, services: Mapping[str, ServiceSpec]
+) -> Iterator[ComposeError]:
+    for key, spec in services.items():
+        if not _is_new_data_store(view, spec):
+            continue
+        for mount in _mounts(spec):
+            if other := _find_namesake_writer(view, stack, key, spec, mount):
+                writer = redact_if_hidden(view, other, f"service {key} of stack {stack_name_of(other)}")
+                removal = redact_if_hidden(view, other, f"that stack with `shoal down -p {stack_name_of(other)}`")
+                yield ComposeError(
+                    f"services.{key}",
+                    f"{writer} already writes to volume {mount.source}, and a second data store would corrupt it. "
+                    f"For new, empty data, give the volume another `name` in stack {stack} only, with an override file "
+                    f"or a variable. If the data belongs to stack {stack}, do that in the other stack instead, or remove "
+                    f"{removal}, without -v. To allow both writers, declare the volume with only its "
+                    "`name` and `external: true`",
+                )
+
+
+def _is_new_data_store(view: StoreView, spec: ServiceSpec) -> bool:
+    if not runtime_policy(spec.labels).is_deployed_with_project:
+        return False
+    is_new = all(service.pending_delete for service in view.find(Service, "name", spec.name.lower()))
+    return is_new and is_data_store(spec)
+
+
+def _find_namesake_writer(view: StoreView, stack: str, key: str, spec: ServiceSpec, mount: Mount) -> Service | None:
+    if mount.read_only or mount.external:
+        return None
+    for other, other_mount in _find_foreign_mounts(view, stack, mount):
+        if other_mount.read_only or compose_service_key(other.spec.name, other.spec.labels) != key:
+            continue
+        has_same_files = paths_overlap(_subpath(mount), [_subpath(other_mount)])
+        if has_same_files and _is_same_copy(view, spec, mount, other, other_mount):
+            return other
+    return None
+
+
+def _find_foreign_mounts(view: StoreView, stack: str, mount: Mount) -> Iterator[tuple[Service, Mount]]:
+    """Yield the other stacks' mounts of the same volume, oldest service first. A stack that declares it as external does not count."""
+    if mount.type != "volume" or mount.anonymous or _PER_SERVICE_TEMPLATE.search(mount.source):
+        return
+    index_key = TEMPLATE_KEY if TEMPLATE_KEY in mount.source else mount.source
+    for service in view.find(Service, "volume", index_key):
+        if service.spec.labels.get(STACK_LABEL, stack) == stack or service.pending_delete:
+            continue
+        for other_mount in find_entries(_mounts(service.spec), _mount_source, mount.source):
+            if not other_mount.external:
+                yield service, other_mount
+
+
+def _is_same_copy(view: StoreView, spec: ServiceSpec, mount: Mount, other: Service, other_mount: Mount) -> bool:
+    """Return whether a task of `spec` would get the other service's copy of the volume, instead of one on another node."""
+    if _is_same_network_storage(view, mount, other_mount):
+        return True
+
+    own_nodes = _eligible_nodes(view, spec)
+    other_nodes = {*find_task_nodes(view, (other,))}
+    can_volume_move = mount.source in pinned_volume_sources(view, other.spec)
+    if can_volume_move or not other_nodes:
+        other_nodes |= _eligible_nodes(view, other.spec)
+    if own_nodes.isdisjoint(other_nodes):
+        return False
+
+    follows_data = has_volume_affinity(spec.mode, mount) or bool(mount_host_path(mount))
+    if follows_data or is_global(spec.mode):
+        return True
+    occupies_all_nodes = is_global(other.spec.mode) or len(other_nodes) == 1
+    return occupies_all_nodes and own_nodes <= other_nodes
+
+
+def _is_same_network_storage(view: StoreView, mount: Mount, other: Mount) -> bool:
+    options = _driver_options(mount)
+    if not is_shared_storage(mount) or options != _driver_options(other):
+        return False
+    if path := mount_host_path(mount):
+        return not without_shared_paths(view, [path])
+    is_node_local = options.get("type") == "tmpfs" or options.get("device", "").startswith("/dev/")
+    return not is_node_local
+
+
+def _eligible_nodes(view: StoreView, spec: ServiceSpec) -> set[str]:
+    return {node.id for node in view.all(Node) if node_satisfies_placement(node, spec.task_template)}
+
+
+def _driver_options(mount: Mount) -> Mapping[str, str]:
+    driver = mount.volume_options.driver_config if mount.volume_options else None
+    return driver.options if driver else {}
+
+
+def _subpath(mount: Mount) -> str:
+    subpath = mount.volume_options.subpath if mount.volume_options else ""
+    return normalize_host_path(f"/{subpath}")
+
+
+def _mount_source(mount: Mount) -> str:
+    return mount.source
+
+
+def _mounts(spec: ServiceSpec) -> Sequence[Mount]:
+    container = spec.task_template.container_spec
+    return container.mounts if container else ()
