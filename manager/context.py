@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from common.auth import caller
 from common.net.store_api import RAFT_LOCATION, StoreLocation
-from manager.state import audit
-from manager.state.commit_inputs import record_unapproved_changes
+from manager.state.access import audit
+from manager.state.access.commit_inputs import record_unapproved_changes
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, Store, StoreView
 from manager.store.retry import commit_with_retry

@@ -34,13 +34,13 @@ from manager.findings.previews import find_subject_preview, without_previews
 from manager.loops.base import ControlLoop, Requeue
 from manager.loops.driver import ControlLoopDriver
 from manager.scheduling.scheduler.replicas import replication_lag
-from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name
-from manager.state.runs import COMPLETE, last_run_error
-from manager.state.slots import is_job
-from manager.state.task_counts import TaskCounts, count_service_tasks
-from manager.state.volume_lineage import has_current_replica
-from manager.state.web_certificates import names_in_use
+from manager.state.tasks.canary import awaits_approval
+from manager.state.tasks.runs import COMPLETE, last_run_error
+from manager.state.tasks.slots import is_job
+from manager.state.tasks.task_counts import TaskCounts, count_service_tasks
+from manager.state.volumes.volume_lineage import has_current_replica
+from manager.state.web.web_certificates import names_in_use
 from manager.store.base import Change, Store, StoredObject, StoreView
 from manager.store.raft.membership import ConsensusGroup
 

@@ -25,7 +25,7 @@ class ClusterCredentialsSpec(Spec, omit_defaults=False, frozen=True, kw_only=Tru
 
 
 class ClusterCredentials(Object, frozen=True, kw_only=True):
-    """Stores registry credentials, encrypted in `sealed` (manager/state/cluster_credentials.py).
+    """Stores registry credentials, encrypted in `sealed` (manager/state/images/cluster_credentials.py).
 
     `error` is the current error from the registry or helper, and `failing_since` is when the failures started. `last_success_at`
     is written only with an error, so that a successful check needs no write.

@@ -409,7 +409,7 @@ class Schedule(Spec, frozen=True, kw_only=True):
 class ServiceSpec(Spec, frozen=True, kw_only=True):
     """Describes a service. These fields are Shoal extensions:
 
-    - `depends_on`: what new tasks wait for on the first start and on updates (manager/state/dependencies.py).
+    - `depends_on`: what new tasks wait for on the first start and on updates (manager/state/services/dependencies.py).
     - `confined`: fields that Docker's clients do not show may have been set by a user with the deploy role.
     - `web`: its routes. common/web/service_routes.py combines them with those from labels.
     - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/ordered.py).
@@ -528,7 +528,7 @@ class JobRun(Spec, frozen=True, kw_only=True):
 
 
 class JobStatus(Spec, frozen=True, kw_only=True):
-    """Tracks a job. `next_run` and `runs` are extensions; `runs` lists scheduled and manual runs, oldest first (manager/state/runs.py)."""
+    """Tracks a job. `next_run` and `runs` are extensions; `runs` lists scheduled and manual runs, oldest first (manager/state/tasks/runs.py)."""
 
     job_iteration: Version = Version()
     last_execution: datetime | None = None
@@ -553,7 +553,7 @@ class TargetPorts(Spec, frozen=True, kw_only=True):
 
 
 class StopProgress(Spec, frozen=True, kw_only=True):
-    """Tracks a stop until the service's tasks have exited (manager/state/stop_order.py).
+    """Tracks a stop until the service's tasks have exited (manager/state/services/stop_order.py).
 
     - `after`: the IDs of the dependent services that have yet to stop. The tasks keep running until then.
     - `timeout`: the seconds from then on after which tasks are killed. `kill_at` is the resulting time.
@@ -569,20 +569,20 @@ class Service(Object, frozen=True, kw_only=True):
 
     `spec_version` identifies the task template, including host-mode ports. It changes when a new template requires new tasks, and
     a rollback restores the old number. Tasks reference it instead of copying the spec, and `past_templates` keeps the templates
-    that tasks may still run. `past_ports` keeps their target ports. Only manager/state/specs.py writes these three fields.
+    that tasks may still run. `past_ports` keeps their target ports. Only manager/state/tasks/specs.py writes these three fields.
 
     - `respecified_at`: the object version on which the last change to `spec` was based. A client with a later version has seen
       that change.
     - `scaled_at`: the same for the last autoscaling change, which `scaling` describes.
-    - `unblocked_generation`: the (spec version, job iteration) whose dependencies have been met (manager/state/slots.py).
+    - `unblocked_generation`: the (spec version, job iteration) whose dependencies have been met (manager/state/tasks/slots.py).
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
-    - `maintenance`: a user has closed all routes (manager/state/maintenance.py). A new spec keeps it.
+    - `maintenance`: a user has closed all routes (manager/state/web/maintenance.py). A new spec keeps it.
     - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
     - `resumes_after_restore`: an in-place restore stopped the service, and starts it again. A user's stop clears it.
-    - `canary_state`: the canary state, written only by manager/state/canary.py.
-    - `fallback`: set while `previous_spec` is the last version that worked (manager/state/stable_version.py).
-    - `policy`: read it through `service_policy` (manager/state/policy.py).
+    - `canary_state`: the canary state, written only by manager/state/tasks/canary.py.
+    - `fallback`: set while `previous_spec` is the last version that worked (manager/state/services/stable_version.py).
+    - `policy`: read it through `service_policy` (manager/state/services/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `listening_ports`: the ports on which its last working task listened.
     - `update_gap`: like `listening_ports`, written only by manager/loops/update_gaps.py.

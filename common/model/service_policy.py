@@ -1,4 +1,4 @@
-"""Defines a service's update rules with all defaults resolved (manager/state/policy.py). Durations are in nanoseconds."""
+"""Defines a service's update rules with all defaults resolved (manager/state/services/policy.py). Durations are in nanoseconds."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ MAX_REVISIONS = 10  # per stack
 MAX_REVISIONS_SIZE = 4 << 20  # total per stack; the current revision may exceed it
 # The statuses of a revision. A superseded revision was replaced before it succeeded or failed.
 DEPLOYING, SUCCEEDED, FAILED, SUPERSEDED = "deploying", "succeeded", "failed", "superseded"
-# The states of a service in a revision are DEPLOYING, FAILED, SUPERSEDED and these (manager/state/progress.py).
+# The states of a service in a revision are DEPLOYING, FAILED, SUPERSEDED and these (manager/state/stacks/progress.py).
 STABLE = "stable"
 COMPLETED = "completed"
 SKIPPED = "skipped"  # a migration that a rollback has not run
@@ -214,7 +214,7 @@ class Revision(Spec, frozen=True, kw_only=True):
 
     `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
 
-    `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/progress.py). The
+    `progress` has a record for each service, by compose key, from which `status` and `error` follow (manager/state/stacks/progress.py). The
     status is "" for revisions from before 0.2.0.
     """
 
@@ -312,11 +312,11 @@ class Stack(Object, frozen=True, kw_only=True):
     - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
     - `builds`: those of the latest commits, oldest first. `sync_error` is the error of the last poll.
     - `sync_requests`, `syncs_served`: how many polls users have requested, and how many of those have finished.
-    - `files`: the generation of each project volume, by name (manager/state/path_files.py).
+    - `files`: the generation of each project volume, by name (manager/state/stacks/path_files.py).
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     - `project_ids`: the `Deployment.project_id` of each of those directories.
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
-    - `unapproved_user`: see manager/state/commit_inputs.py.
+    - `unapproved_user`: see manager/state/access/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
     """

@@ -51,7 +51,7 @@ class BackupTargetSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
 
 
 class BackupTarget(Object, frozen=True, kw_only=True):
-    """Stores a backup target. `sealed` is the encrypted Target (manager/state/backup_targets.py).
+    """Stores a backup target. `sealed` is the encrypted Target (manager/state/backups/backup_targets.py).
 
     `holders` maps each HostedRepository digest that a node reports to all nodes that have reported it. It shows that the backups of
     a failed node were copied, even after the other nodes have received more.

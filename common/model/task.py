@@ -152,7 +152,7 @@ class Task(Object, frozen=True, kw_only=True):
     """Stores a task. The store holds very many, so sequences are tuples, which cost no memory when empty.
 
     `spec_version` references the service's task template. `spec` is filled in for API responses and assignments
-    (manager/state/specs.py), and is stored only if the service has been deleted.
+    (manager/state/tasks/specs.py), and is stored only if the service has been deleted.
 
     These fields are filled in for the worker:
     - `service_annotations`: the service's labels, for use in templates.
@@ -177,7 +177,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/drain_images.py).
     - `node_wait_reason`: why it stays on a node that is down (manager/loops/node_waits.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
-    - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/stop_reasons.py).
+    - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/tasks/stop_reasons.py).
     """
 
     service_id: str = ""

@@ -69,7 +69,7 @@ class StackVariables(Object, frozen=True, kw_only=True):
     spec: StackSpec
     variables: list[StoredVariable] = []
     scope: VariableScope | None = None  # versions before 0.5.0 recorded none
-    unapproved_user: str | None = None  # see manager/state/commit_inputs.py
+    unapproved_user: str | None = None  # see manager/state/access/commit_inputs.py
     sealed_sources: bytes = b""  # see manager/stacks/checkouts/former_sources.py
     unset_at_removal: list[str] = []  # the variables that the stack referred to, but had no value for, at `shoal down`
     empty_files: list[str] = []  # the env files that were imported without variables, which a checkout can lack

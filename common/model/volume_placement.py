@@ -199,7 +199,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `revert_to`: a set-aside volume on the next primary that replaces the current data. It is cleared once that node uses it.
     - `pending_removal`: the volume is being removed from all nodes. `lineage` then moves to `removed_lineage`.
     - `released`: tasks may start with an empty volume on another node (manager/loops/volume_failover.py).
-    - `losses`: the unacknowledged data losses, oldest first (manager/state/volume_losses.py). Nodes receive only their epochs.
+    - `losses`: the unacknowledged data losses, oldest first (manager/state/volumes/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `path_history`, `path_services`: the PathHistory of a project volume whose path was renamed. Nodes do not receive them.
     - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.

@@ -1,6 +1,6 @@
 """Determines from a service's spec which mounts are eligible for a volume placement, that is, a primary node.
 
-Managers decide whether they actually get one (manager/state/volumes.py). Services deployed by `shoal up` always do.
+Managers decide whether they actually get one (manager/state/volumes/volumes.py). Services deployed by `shoal up` always do.
 """
 
 from __future__ import annotations

@@ -18,9 +18,9 @@ from common.protocol.registry_api import AcceptedDigest, PutAcceptedImage, TaskI
 from common.specs.project_mounts import mounted_images
 from common.text.image_reference import ImageReference, parse_reference
 from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
-from manager.state.image_waits import find_tasks_awaiting_node
-from manager.state.specs import task_spec
-from manager.state.standby import find_standby_services, standby_group
+from manager.state.images.image_waits import find_tasks_awaiting_node
+from manager.state.images.standby import find_standby_services, standby_group
+from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 

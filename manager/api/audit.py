@@ -16,7 +16,7 @@ from common.auth import caller
 from common.errors import Forbidden
 from common.responses.cluster import AuditRecordJson
 from manager.api.base import Endpoints
-from manager.state.audit import format_audit_entry
+from manager.state.access.audit import format_audit_entry
 from manager.store.audit_trail import AuditEntry
 
 PATH = "/shoal/v1/cluster/audit"

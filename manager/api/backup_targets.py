@@ -27,8 +27,8 @@ from common.protocol.backup_api import (
 from manager.api.base import Endpoints
 from manager.api.locate import node_location_fields
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
-from manager.state.backup_repositories import check_repository_change
-from manager.state.backup_targets import (
+from manager.state.backups.backup_repositories import check_repository_change
+from manager.state.backups.backup_targets import (
     find_backup_target,
     resolve_backup_target_nodes,
     seal_backup_target,
@@ -36,10 +36,10 @@ from manager.state.backup_targets import (
     volumes_using_backup_target,
     with_node_names,
 )
+from manager.state.backups.rehearsal import is_rehearsal
 from manager.state.lookup import node_name, require_object
-from manager.state.rehearsal import is_rehearsal
-from manager.state.volume_lineage import choose_volume_data
-from manager.state.volumes import describe_nodes, find_volume_placement, is_node_ready
+from manager.state.volumes.volume_lineage import choose_volume_data
+from manager.state.volumes.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 

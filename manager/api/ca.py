@@ -40,7 +40,7 @@ from manager.auth.ca.removal import effective_role
 from manager.auth.ca.tokens import build_join_tokens, role_for_join_token
 from manager.context import Context
 from manager.scheduling.allocator.networks import subnets_with_networks
-from manager.state import audit
+from manager.state.access import audit
 from manager.state.lookup import manager_addresses
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_new_manager_features, check_new_node_features

@@ -11,8 +11,8 @@ from common.errors import Conflict, VersionConflict
 from common.model import Service
 from common.text.update_failure import summarize_update_failure
 from manager.api.base import Endpoints
-from manager.state.canary import awaits_approval, is_update_paused, promote_canary
 from manager.state.lookup import require_object
+from manager.state.tasks.canary import awaits_approval, is_update_paused, promote_canary
 from manager.store.base import Change, PutObject, StoreView
 
 

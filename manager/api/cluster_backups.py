@@ -15,7 +15,7 @@ from common.model.target import NODES_PREFIX
 from common.notation.backups import format_backup_label
 from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
 from manager.api.base import Endpoints
-from manager.state.backup_targets import find_backup_target
+from manager.state.backups.backup_targets import find_backup_target
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_PASSPHRASE_SIZE = 4096  # bytes

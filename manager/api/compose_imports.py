@@ -12,7 +12,7 @@ from common.errors import Conflict, NotFound
 from common.model.compose_import import REVERTING, UNCOMMITTED_STATES, ComposeImport
 from common.responses.imports import ImportStatusJson
 from manager.api.base import Endpoints
-from manager.state.compose_imports import find_import, store_import
+from manager.state.stacks.compose_imports import find_import, store_import
 from manager.store.base import Change, StoreView
 
 PATH = "/shoal/v1/cluster/imports/{name}"

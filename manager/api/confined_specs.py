@@ -14,7 +14,7 @@ from common.model import Network, NetworkSpec, ServiceSpec
 from common.model.service import NetworkAttachmentConfig
 from manager.api.docker_clients import restore_extension_fields
 from manager.stacks.plans.overlay_view import UncommittedChangesView
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import confinement_violation
 

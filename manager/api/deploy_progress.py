@@ -6,12 +6,12 @@ from typing import Any
 
 from common.model import Service
 from common.model.stack import DEPLOYING
-from manager.state.dependencies import is_replacing_tasks
-from manager.state.health import ServiceHealth
-from manager.state.progress import advance_progress, is_ready, monitor_deadline, monitored_time
 from manager.state.progress_lookup import find_service_stack, progress_in_revision
-from manager.state.task_condition import TaskCondition, classify_task, slow_start_deadline
-from manager.state.task_counts import tasks_in_phase
+from manager.state.services.dependencies import is_replacing_tasks
+from manager.state.services.health import ServiceHealth
+from manager.state.services.task_condition import TaskCondition, classify_task, slow_start_deadline
+from manager.state.stacks.progress import advance_progress, is_ready, monitor_deadline, monitored_time
+from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
 

@@ -42,7 +42,7 @@ from manager.findings.nodes import address_findings
 from manager.findings.store import add_store_failure, check_store
 from manager.scheduling.allocator.nodes import NodeAddressChecker
 from manager.state.lookup import find_object, node_name, require_object
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import StoreView
 
 NodeResponse = wire.NetworkReport | UnreachableNode

@@ -11,8 +11,8 @@ from manager.loops.slot_volume_moves import plan_anonymous_volume_moves
 from manager.loops.volume_moves import choose_volume_move_target, promote_replica
 from manager.scheduling.scheduler.replicas import can_host_volumes
 from manager.stacks.plans.overlay_view import UncommittedChangesView
-from manager.state.colocation import colocated_volumes
-from manager.state.volume_lineage import describe_placement_conflict
+from manager.state.volumes.colocation import colocated_volumes
+from manager.state.volumes.volume_lineage import describe_placement_conflict
 from manager.store.base import StoreView
 
 

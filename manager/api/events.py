@@ -22,9 +22,9 @@ from common.model import (
 from common.model.kinds import STORED_KINDS
 from common.model.service import ScalingStatus
 from manager.api.base import Endpoints
-from manager.state.canary import awaits_approval
 from manager.state.lookup import node_name, object_names
-from manager.state.runs import COMPLETE, FAILED
+from manager.state.tasks.canary import awaits_approval
+from manager.state.tasks.runs import COMPLETE, FAILED
 from manager.store.base import ObjectChange, StoredObject, StoreView
 
 EVENT_KINDS = tuple(kind for kind, declared in STORED_KINDS.items() if declared.event_type)

@@ -12,8 +12,8 @@ from common.model import Service, Spec
 from common.responses.services import JobRunJson
 from manager.api.base import Endpoints
 from manager.state.lookup import require_object
-from manager.state.runs import run_blocked_reason
-from manager.state.slots import is_job
+from manager.state.tasks.runs import run_blocked_reason
+from manager.state.tasks.slots import is_job
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_job_run
 

@@ -14,8 +14,8 @@ from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from manager.api.base import Endpoints
 from manager.context import Context
 from manager.state.lookup import node_name
-from manager.state.slots import should_task_run
-from manager.state.specs import task_spec
+from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 from manager.validation.confinement import confinement_violation
 

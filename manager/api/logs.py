@@ -20,7 +20,7 @@ from manager.api.base import Endpoints
 from manager.api.merged_logs import MergedTaskLogs, TaskLogLine, find_replaced_task_ids, has_log
 from manager.context import Context
 from manager.state.lookup import require_object, stack_name_of
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 
 
 class LogsApi(Endpoints):

@@ -17,7 +17,7 @@ from common.protocol.wire import ArchiveSelector, LogRequest
 from manager.api.log_merge import IDLE_LOG_TIMEOUT, LogMerger
 from manager.api.log_reader import TaskLogReader
 from manager.context import Context
-from manager.state.slots import group_by_slot
+from manager.state.tasks.slots import group_by_slot
 from manager.store.base import CommitEvent
 
 STDERR = 2

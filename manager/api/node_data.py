@@ -19,12 +19,16 @@ from manager.api.base import Endpoints
 from manager.api.drain_preview import DrainPreview
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
-from manager.state.backup_repositories import can_copy_backups, find_targets_lost_with_node
-from manager.state.image_waits import describe_image_wait_remedy, find_image_wait_status
+from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
+from manager.state.images.image_waits import describe_image_wait_remedy, find_image_wait_status
+from manager.state.images.standby import find_move_image_error, is_move_target_pulling
 from manager.state.lookup import node_name, require_object
-from manager.state.node_data import describe_data_lost_with_cluster, describe_data_lost_with_node, find_unique_content
-from manager.state.slots import should_task_run
-from manager.state.standby import find_move_image_error, is_move_target_pulling
+from manager.state.removal.node_data import (
+    describe_data_lost_with_cluster,
+    describe_data_lost_with_node,
+    find_unique_content,
+)
+from manager.state.tasks.slots import should_task_run
 from manager.store.base import StoreView
 
 

@@ -21,9 +21,9 @@ from manager.api.base import Endpoints
 from manager.auth.ca import removal
 from manager.dispatcher.store_access import require_store_access
 from manager.scheduling.allocator.nodes import node_network_errors
-from manager.state.backup_repositories import describe_unique_backups, find_targets_lost_with_node
+from manager.state.backups.backup_repositories import describe_unique_backups, find_targets_lost_with_node
 from manager.state.lookup import node_name, require_object
-from manager.state.node_data import describe_data_lost_with_node, record_node_losses
+from manager.state.removal.node_data import describe_data_lost_with_node, record_node_losses
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.names import check_labels
 from manager.validation.version_skew import check_new_manager_features

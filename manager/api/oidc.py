@@ -26,7 +26,7 @@ from manager.api.users import require_cluster_with_ca
 from manager.auth.ca.authority import issue_certificate
 from manager.auth.oidc.provider import OidcIdentity, OidcProvider
 from manager.context import Context
-from manager.state import user_credentials
+from manager.state.access import user_credentials
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider

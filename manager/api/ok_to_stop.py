@@ -25,10 +25,10 @@ from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
-from manager.state.disruption import find_unhealthy_sibling_task
 from manager.state.lookup import node_name, require_object, unique_node_name
-from manager.state.slots import is_job, runs_at_most_once, should_task_run
-from manager.state.volumes import (
+from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.tasks.slots import is_job, runs_at_most_once, should_task_run
+from manager.state.volumes.volumes import (
     data_volume_names,
     describe_nodes,
     find_volume_placement,

@@ -19,8 +19,8 @@ from common.responses.previews import PreviewGroupJson, PreviewJson
 from manager.api.base import Endpoints
 from manager.api.web import service_urls
 from manager.stacks.revisions import find_stack
-from manager.state.preview_objects import describe_removal_blockers
-from manager.state.previews import find_preview, find_preview_group, preview_expiry
+from manager.state.previews.previews import find_preview, find_preview_group, preview_expiry
+from manager.state.removal.preview_objects import describe_removal_blockers
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_access

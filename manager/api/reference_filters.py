@@ -13,7 +13,7 @@ from common.notation.ports import parse_port_range
 from common.text.image_reference import parse_reference
 from manager.state.lookup import find_object
 from manager.state.references import STORED_RESOURCE_TYPES, ReferenceReason, find_references, referencing_services
-from manager.state.specs import host_mode_ports
+from manager.state.tasks.specs import host_mode_ports
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 from manager.store.resource_keys import ResourceKind

@@ -16,11 +16,11 @@ from common.protocol.references import ImageNeed, PruneCandidate, ReferenceQuery
 from common.responses.cluster import ReferenceJson
 from common.volume_inheritance import can_inherit
 from manager.api.base import Endpoints
-from manager.state.image_needs import classify_image_need
+from manager.state.images.image_needs import classify_image_need
 from manager.state.lookup import find_object
-from manager.state.preview_objects import is_image_name_kept
 from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
-from manager.state.slot_volumes import find_volume_heir
+from manager.state.removal.preview_objects import is_image_name_kept
+from manager.state.volumes.slot_volumes import find_volume_heir
 from manager.store.base import StoreView
 from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind, unpinned_tag_key
 

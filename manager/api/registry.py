@@ -24,7 +24,7 @@ from manager.api import accepted_images
 from manager.api.base import Endpoints
 from manager.auth.ca.authorizer import check_node_identity, is_manager_request
 from manager.registry import garbage_collection, mutations, queries, replication
-from manager.state.previews import find_reserving_preview
+from manager.state.previews.previews import find_reserving_preview
 from manager.state.scoped_view import StackScopedView, view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 

@@ -10,7 +10,11 @@ from aiohttp import web
 
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec
-from manager.state.pull_credentials import credentials_after_update, normalize_auth_header, seal_service_credentials
+from manager.state.images.pull_credentials import (
+    credentials_after_update,
+    normalize_auth_header,
+    seal_service_credentials,
+)
 from manager.state.vault import Vault
 
 REGISTRY_AUTH_HEADER = "X-Registry-Auth"

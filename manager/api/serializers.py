@@ -15,10 +15,10 @@ from common.model.service_policy import ServicePolicy
 from common.notation.rollouts import ROLLOUT_DEFAULTS
 from manager.api.task_messages import task_status_message
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.state.policy import service_policy
-from manager.state.slots import reported_task_status
-from manager.state.specs import with_spec_and_networks
-from manager.state.stop_reasons import task_stop_reason
+from manager.state.services.policy import service_policy
+from manager.state.tasks.slots import reported_task_status
+from manager.state.tasks.specs import with_spec_and_networks
+from manager.state.tasks.stop_reasons import task_stop_reason
 from manager.store.base import StoreView
 
 Json = dict[str, Any]

@@ -26,7 +26,7 @@ from common.text.addresses import split_address
 from manager.api.ca import NodeCertificateApi
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.context import Context
-from manager.state import audit
+from manager.state.access import audit
 from manager.store.base import Store
 
 _LOCAL_API_PREFIX = "/shoal/v1/"  # requests from the local daemon need no quorum

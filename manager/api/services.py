@@ -30,13 +30,13 @@ from manager.scheduling.scheduler.balance import unmovable_reason
 from manager.stacks.rollbacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.services.rerun import retry_with_new_credentials
 from manager.stacks.variables.rotated_values import describe_restored_values
-from manager.state import cluster_credentials
-from manager.state.docker_volumes import list_uncopied_volumes
-from manager.state.health import ServiceHealth, assess_health, describe_service_wait
+from manager.state.images import cluster_credentials
 from manager.state.lookup import require_object
-from manager.state.port_conflicts import describe_port_conflict, find_port_conflicts
-from manager.state.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
+from manager.state.networks.port_conflicts import describe_port_conflict, find_port_conflicts
+from manager.state.services.health import ServiceHealth, assess_health, describe_service_wait
+from manager.state.tasks.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
 from manager.state.vault import Vault
+from manager.state.volumes.docker_volumes import list_uncopied_volumes
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling

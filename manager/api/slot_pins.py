@@ -17,9 +17,9 @@ from manager.api.base import Endpoints
 from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, require_object
-from manager.state.repin import plan_repin
 from manager.state.scoped_view import view_for_caller
-from manager.state.slot_pins import current_slot_pins, describe_pin_reasons
+from manager.state.volumes.repin import plan_repin
+from manager.state.volumes.slot_pins import current_slot_pins, describe_pin_reasons
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_SHARED_PATHS_LENGTH = 4096  # characters

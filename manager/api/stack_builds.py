@@ -24,7 +24,7 @@ from manager.stacks.gitops.build_log import BuildLog
 from manager.stacks.gitops.gitops import has_corrected_inputs, require_followed_stack
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.revisions import find_stack
-from manager.state.commit_inputs import approve_variables
+from manager.state.access.commit_inputs import approve_variables
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
 from manager.validation.version_skew import check_managers_support

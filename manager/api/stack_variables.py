@@ -31,7 +31,7 @@ from manager.stacks.variables.variables import (
     store_variable_set,
     update_variables,
 )
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import Change, StoreView
 from manager.validation.confinement import check_stack_access
 

@@ -85,10 +85,10 @@ from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.services import VolumeMismatch
 from manager.stacks.variables.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variables.variable_scope import record_shared_scope
-from manager.state import audit
-from manager.state.previews import find_group_of_stack
+from manager.state.access import audit
+from manager.state.previews.previews import find_group_of_stack
 from manager.state.scoped_view import view_for_caller
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
 from manager.validation.preview_records import check_stack_name_unreserved

@@ -18,7 +18,7 @@ from manager.api.base import Endpoints
 from manager.stacks.services.rerun import start_service
 from manager.state.lookup import require_object
 from manager.state.progress_lookup import is_skipped_migration
-from manager.state.stop_order import mark_stopped_in_order
+from manager.state.services.stop_order import mark_stopped_in_order
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
 

@@ -45,13 +45,13 @@ from manager.stacks.gitops.builds import describe_sync_failure
 from manager.stacks.history.serving import describe_serving
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes.failover_blockers import find_blocked_services
-from manager.state.interruptions import find_last_interruption
 from manager.state.lookup import node_name, stack_name_of
-from manager.state.maintenance import list_maintenance_routes
-from manager.state.progress import describe_revision
-from manager.state.request_failures import is_checking_requests
-from manager.state.volume_lineage import has_current_replica
-from manager.state.volumes import find_volume_placement, last_backup_time, mounted_volume_names
+from manager.state.stacks.progress import describe_revision
+from manager.state.status.interruptions import find_last_interruption
+from manager.state.status.request_failures import is_checking_requests
+from manager.state.volumes.volume_lineage import has_current_replica
+from manager.state.volumes.volumes import find_volume_placement, last_backup_time, mounted_volume_names
+from manager.state.web.maintenance import list_maintenance_routes
 from manager.store.base import StoreView
 
 PATH = "/shoal/v1/cluster/status"

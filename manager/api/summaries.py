@@ -15,14 +15,14 @@ from common.reasons import Reason
 from common.text.addresses import bracket_ipv6
 from manager.api.web import service_urls
 from manager.loops.restart_backoff import is_task_start_held
-from manager.state.canary import awaits_approval
-from manager.state.health import ServiceHealth, assess_health
 from manager.state.lookup import node_name, stack_name_of
-from manager.state.maintenance import list_maintenance_routes
-from manager.state.problems import find_port_problem
-from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
-from manager.state.slots import desired_replicas, reported_task_status, service_mode_name
-from manager.state.stop_reasons import task_stop_reason
+from manager.state.services.health import ServiceHealth, assess_health
+from manager.state.status.problems import find_port_problem
+from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
+from manager.state.tasks.canary import awaits_approval
+from manager.state.tasks.slots import desired_replicas, reported_task_status, service_mode_name
+from manager.state.tasks.stop_reasons import task_stop_reason
+from manager.state.web.maintenance import list_maintenance_routes
 from manager.store.base import StoreView
 
 

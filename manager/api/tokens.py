@@ -26,7 +26,7 @@ from manager.api.users import (
     check_credential_lifetime,
     check_locally_managed,
 )
-from manager.state import user_credentials
+from manager.state.access import user_credentials
 from manager.state.lookup import require_object
 from manager.store.base import Change, PutObject, StoreView
 

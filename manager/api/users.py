@@ -30,7 +30,7 @@ from common.responses.users import UserJson
 from manager.api.base import Endpoints
 from manager.api.remote_access import stream_listener_config
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
-from manager.state import user_credentials
+from manager.state.access import user_credentials
 from manager.state.grants import find_granted_groups
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView

@@ -14,9 +14,9 @@ from common.model.volume_copy import DELETED, VOLUME, select_primary_copy
 from manager.api.base import Endpoints
 from manager.api.volumes import PATH
 from manager.state.lookup import node_name, require_object, service_name
-from manager.state.volume_lineage import choose_volume_data, copies_on_node, find_reported_copies
-from manager.state.volume_losses import record_volume_loss
-from manager.state.volumes import (
+from manager.state.volumes.volume_lineage import choose_volume_data, copies_on_node, find_reported_copies
+from manager.state.volumes.volume_losses import record_volume_loss
+from manager.state.volumes.volumes import (
     assign_volume_primary,
     describe_nodes,
     find_volume_conflict,

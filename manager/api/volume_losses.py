@@ -13,16 +13,16 @@ from common.model.base import EngineSpec
 from manager.api.base import Endpoints
 from manager.api.volumes import PATH, check_can_move, require_volume_placement
 from manager.loops.volume_moves import request_volume_move
-from manager.state.colocation import colocated_volumes
 from manager.state.lookup import node_name, require_object
-from manager.state.volume_losses import (
+from manager.state.volumes.colocation import colocated_volumes
+from manager.state.volumes.volume_losses import (
     SetAsideVolume,
     acknowledge_volume_losses,
     describe_volume_loss,
     find_abandoned_data,
     list_set_aside_volumes,
 )
-from manager.state.volumes import is_primary_available
+from manager.state.volumes.volumes import is_primary_available
 from manager.store.base import Change, PutObject, StoreView
 
 

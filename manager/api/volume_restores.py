@@ -18,7 +18,7 @@ from common.responses.backups import RestoreIdJson, RestoreJson
 from manager.api.base import Endpoints
 from manager.stacks.volumes.volume_restore import begin_restore, find_restore_blockers, store_restore
 from manager.state.lookup import summarize_names
-from manager.state.volume_restores import active_restores, find_restore
+from manager.state.volumes.volume_restores import active_restores, find_restore
 from manager.store.base import Change, StoreView
 from manager.validation.version_skew import check_managers_support
 

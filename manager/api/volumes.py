@@ -24,19 +24,19 @@ from manager.loops.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
-from manager.state.colocation import colocated_volumes
+from manager.state.images.standby import describe_move_image_wait
 from manager.state.lookup import node_name, require_object
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import StackOwnership
-from manager.state.slot_pins import describe_pin_reasons, repin_command
-from manager.state.standby import describe_move_image_wait
-from manager.state.volume_losses import (
+from manager.state.volumes.colocation import colocated_volumes
+from manager.state.volumes.slot_pins import describe_pin_reasons, repin_command
+from manager.state.volumes.volume_losses import (
     describe_volume_loss,
     find_abandoned_data,
     list_set_aside_volumes,
     suggest_loss_remedy,
 )
-from manager.state.volumes import (
+from manager.state.volumes.volumes import (
     find_volume_owner,
     find_volume_placement,
     is_node_ready,

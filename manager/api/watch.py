@@ -31,11 +31,11 @@ from manager.api.summaries import (
 )
 from manager.api.task_messages import start_wait_reason, task_status_message
 from manager.scheduling.allocator.nodes import node_network_errors
-from manager.state.health import HEALTHY
 from manager.state.lookup import stack_name_of
 from manager.state.scoped_view import StackScopedView, event_for_caller, event_for_stacks
-from manager.state.volume_losses import list_set_aside_volumes
-from manager.state.volumes import task_mounts_volume
+from manager.state.services.health import HEALTHY
+from manager.state.volumes.volume_losses import list_set_aside_volumes
+from manager.state.volumes.volumes import task_mounts_volume
 from manager.store.base import CommitEvent, ObjectChange, StoredObject, StoreView
 
 PATH = "/shoal/v1/cluster/watch"

@@ -19,7 +19,7 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.previews import without_previews
 from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name, summarize_names
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 from manager.web_probe import ProxyProber

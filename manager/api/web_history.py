@@ -29,7 +29,7 @@ from manager.api.usage import list_manager_names, parse_history_range
 from manager.dispatcher.usage.points import UsagePoint, resample_points
 from manager.stacks.revisions import find_stack
 from manager.state.lookup import node_name, proxy_node_ids, service_name, stack_name_of
-from manager.state.served_routes import served_web_routes
+from manager.state.web.served_routes import served_web_routes
 from manager.store.base import StoreView
 
 HISTORY_PATH = "/shoal/v1/cluster/web/history"

@@ -25,7 +25,7 @@ from manager.controllers.stack_builds import StackBuildController
 from manager.controllers.stop_timeouts import StopTimeoutController
 from manager.controllers.volume_restores import VolumeRestoreController
 from manager.local_daemon import LocalDaemonClient
-from manager.state.rehearsal import is_rehearsal
+from manager.state.backups.rehearsal import is_rehearsal
 
 
 def all_controllers(

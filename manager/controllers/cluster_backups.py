@@ -21,7 +21,7 @@ from manager.controllers.runner import Controller
 from manager.recovery.backup.inventory import needed_blob_sizes
 from manager.recovery.backup.restoring import CapturedBackup
 from manager.recovery.backup.schedule import next_cluster_backup_time
-from manager.state.backup_targets import find_backup_target, unseal_backup_target
+from manager.state.backups.backup_targets import find_backup_target, unseal_backup_target
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, Store
 from manager.store.retry import update_object

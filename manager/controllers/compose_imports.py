@@ -11,7 +11,7 @@ from common.model.compose_import import ComposeImport
 from common.protocol.compose_import_api import ImportReport
 from manager.controllers.runner import Controller
 from manager.stacks.compose_import.transitions import advance_import, needs_node
-from manager.state.compose_imports import active_imports, find_import
+from manager.state.stacks.compose_imports import active_imports, find_import
 from manager.store.base import Change, ObjectChange, Store, StoreView
 from manager.store.retry import commit_with_retry
 

@@ -10,7 +10,7 @@ import structlog
 from common.errors import ShoalError
 from common.model import Service, Task
 from manager.controllers.runner import Controller
-from manager.state.slots import is_task_stopped
+from manager.state.tasks.slots import is_task_stopped
 from manager.store.base import ObjectChange, Store, StoreView
 
 KILL_RETRY_DELAY = 2.0  # seconds

@@ -21,8 +21,8 @@ from common.model.volume_restore import RESTORING, STOPPING, VolumeRestore
 from manager.controllers.runner import Controller
 from manager.stacks.volumes.volume_restore import find_restore_blockers, finish_restore, store_restore
 from manager.state.vault import Vault
-from manager.state.volume_restores import active_restores, find_restore
-from manager.state.volumes import is_node_ready
+from manager.state.volumes.volume_restores import active_restores, find_restore
+from manager.state.volumes.volumes import is_node_ready
 from manager.store.base import Change, ObjectChange, Store, StoreView
 from manager.store.retry import commit_with_retry
 

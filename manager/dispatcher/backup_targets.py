@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from msgspec.structs import replace
 
 from common.model import BackupTarget, Node, Target, VolumePlacement
-from manager.state.backup_targets import (
+from manager.state.backups.backup_targets import (
     backup_repository_nodes,
     find_backup_target,
     unseal_backup_target,

@@ -18,16 +18,16 @@ from common.model.web import HTTP_PORT, HTTPS_PORT
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Backend, ServiceEndpoint
 from common.web.service_routes import all_web_routes, explicit_web_routes, is_localhost_name
-from manager.state.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
 from manager.state.lookup import stack_name_of
-from manager.state.maintenance import apply_maintenance
-from manager.state.preview_routes import protect_preview_routes
-from manager.state.previews import find_group_of_stack
-from manager.state.replacement import is_replacing_task
-from manager.state.scale import wakes_on_request
-from manager.state.slots import desired_replicas, is_job, is_on_lost_node
-from manager.state.specs import route_ports, target_port_overrides
-from manager.state.task_counts import permanently_finished_tasks
+from manager.state.previews.preview_routes import protect_preview_routes
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.services.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
+from manager.state.services.replacement import is_replacing_task
+from manager.state.tasks.scale import wakes_on_request
+from manager.state.tasks.slots import desired_replicas, is_job, is_on_lost_node
+from manager.state.tasks.specs import route_ports, target_port_overrides
+from manager.state.tasks.task_counts import permanently_finished_tasks
+from manager.state.web.maintenance import apply_maintenance
 from manager.store.base import StoreView
 from manager.store.indices import networks_of_service, qualify_service_name, slot_key
 

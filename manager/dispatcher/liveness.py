@@ -34,7 +34,7 @@ from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, RemoteManagers
 from manager.dispatcher.sole_node import is_sole_node, sleep_between_checks, sleep_until_check_or_join
-from manager.state.preview_volumes import without_removed_previews
+from manager.state.volumes.preview_volumes import without_removed_previews
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.leadership import run_while_leader
 from manager.store.retry import commit_batch

@@ -52,14 +52,14 @@ from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.state.foreign_images import find_foreign_images
-from manager.state.holds import backend_ports, drains_connections, is_restoring_version_without_ports
-from manager.state.path_files import find_task_generations
-from manager.state.policy import must_reopen_ports
-from manager.state.previews import find_preview_id
-from manager.state.slots import is_job
-from manager.state.specs import with_spec_and_networks
-from manager.state.standby import find_standby_groups
+from manager.state.images.foreign_images import find_foreign_images
+from manager.state.images.standby import find_standby_groups
+from manager.state.previews.previews import find_preview_id
+from manager.state.services.holds import backend_ports, drains_connections, is_restoring_version_without_ports
+from manager.state.services.policy import must_reopen_ports
+from manager.state.stacks.path_files import find_task_generations
+from manager.state.tasks.slots import is_job
+from manager.state.tasks.specs import with_spec_and_networks
 from manager.store.base import StoreView
 from manager.store.indices import base_slot_key, referenced_config_ids, referenced_secret_ids
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
 from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.protocol.wire import Peer
-from manager.state.slots import is_on_lost_node, should_task_run
+from manager.state.tasks.slots import is_on_lost_node, should_task_run
 from manager.store.base import StoreView
 
 _CONTAINER_SEPARATOR = "@"  # between the node ID and the container ID

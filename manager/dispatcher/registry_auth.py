@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from common.model import ClusterCredentials, Service
 from common.protocol.wire import ServiceCredentials
-from manager.state import cluster_credentials, pull_credentials
+from manager.state.images import cluster_credentials, pull_credentials
 from manager.store.base import StoreView
 
 

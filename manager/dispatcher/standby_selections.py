@@ -12,8 +12,8 @@ from manager.scheduling.scheduler.standby_nodes import (
     select_standby_nodes,
     standby_rank,
 )
-from manager.state.image_waits import awaited_node_ids, find_tasks_awaiting_node
-from manager.state.standby import standby_group
+from manager.state.images.image_waits import awaited_node_ids, find_tasks_awaiting_node
+from manager.state.images.standby import standby_group
 from manager.store.base import StoreView
 
 

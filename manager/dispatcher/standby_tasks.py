@@ -1,4 +1,4 @@
-"""Describes the tasks that a node would run after a failover (manager/state/standby.py), so that it can pull their images."""
+"""Describes the tasks that a node would run after a failover (manager/state/images/standby.py), so that it can pull their images."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from common.specs.project_mounts import mounted_images
 from manager.dispatcher.registry_auth import has_registry_credentials
 from manager.dispatcher.standby_selections import StandbySelections
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.foreign_images import find_foreign_images
-from manager.state.image_waits import find_tasks_awaiting_node
-from manager.state.specs import task_template_at_version
-from manager.state.standby import find_standby_services, standby_group
+from manager.state.images.foreign_images import find_foreign_images
+from manager.state.images.image_waits import find_tasks_awaiting_node
+from manager.state.images.standby import find_standby_services, standby_group
+from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import StoreView
 
 

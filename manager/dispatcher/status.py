@@ -17,7 +17,7 @@ from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import TaskUpdate
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.size_limits import truncate_status
-from manager.state.slots import FAILURE_STATES
+from manager.state.tasks.slots import FAILURE_STATES
 from manager.store.base import Change, PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 

@@ -32,9 +32,9 @@ from common.model import (
 from common.protocol.wire import Peer, ServiceEndpoint, WebSettings
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_selections import StandbySelections
-from manager.state.holds import backend_ports
-from manager.state.specs import is_rolling_back, only_secrets_or_configs_differ, route_ports, task_route_ports
-from manager.state.standby import find_service_placements, find_standby_groups, standby_group
+from manager.state.images.standby import find_service_placements, find_standby_groups, standby_group
+from manager.state.services.holds import backend_ports
+from manager.state.tasks.specs import is_rolling_back, only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.store.base import ObjectChange, StoreView
 from manager.store.host_path_keys import service_read_only_path_keys
 from manager.store.indices import networks_of_service
@@ -357,7 +357,7 @@ def _route_ports_changed(before: Service, after: Service) -> bool:
 def _spec_changed_in_place(before: Service, after: Service) -> bool:
     """Return whether running tasks must be sent again because their spec changed in place.
 
-    Three things can change in place: secrets and configs (manager/state/specs.py), volume labels, and whether unhealthy tasks keep
+    Three things can change in place: secrets and configs (manager/state/tasks/specs.py), volume labels, and whether unhealthy tasks keep
     running.
     """
     old, new = before.spec, after.spec

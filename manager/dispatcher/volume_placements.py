@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, Version, VolumeLoss, VolumePlacement, VolumeState
-from manager.state.volume_lineage import changed_volume_names, find_replica_states
+from manager.state.volumes.volume_lineage import changed_volume_names, find_replica_states
 from manager.store.base import ObjectChange, StoreView
 from manager.store.indices import placement_node_ids
 

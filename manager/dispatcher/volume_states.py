@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from common.aio.timeouts import wait_event
 from common.model import Node, VolumePlacement, VolumeState
 from manager.state.lookup import node_name
-from manager.state.volume_losses import record_diverged_replicas, record_killed_writer
-from manager.state.volumes import last_backup_time
+from manager.state.volumes.volume_losses import record_diverged_replicas, record_killed_writer
+from manager.state.volumes.volumes import last_backup_time
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.retry import commit_batch
 

@@ -24,10 +24,10 @@ from manager.findings.previews import find_subject_preview, is_preview_content, 
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
-from manager.state.docker_volumes import describe_docker_volume_nodes, list_volumes_started_empty
+from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
 from manager.state.lookup import node_name, summarize_names
-from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
-from manager.state.volumes import (
+from manager.state.volumes.docker_volumes import describe_docker_volume_nodes, list_volumes_started_empty
+from manager.state.volumes.volumes import (
     find_stranded_volumes,
 )
 from manager.store.base import StoreView

@@ -15,7 +15,7 @@ from manager.findings.expiry import cluster_expiry_findings
 from manager.findings.finding import Finding, Kind
 from manager.findings.nodes import is_unreachable_manager
 from manager.findings.overdue import cluster_backup_findings, format_last_success
-from manager.state.backup_repositories import find_repository_hosts
+from manager.state.backups.backup_repositories import find_repository_hosts
 from manager.state.lookup import node_name, summarize_names, unique_node_name
 from manager.store.base import StoreView
 

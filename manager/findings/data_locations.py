@@ -12,10 +12,12 @@ from common.specs.volume_names import SLOT_TEMPLATE
 from manager.findings.finding import Finding, Kind
 from manager.findings.images import missing_image_findings
 from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements
-from manager.state.colocation import Link, find_group, find_socket_watchers, services_sharing_path
-from manager.state.group_locations import find_task_nodes
+from manager.state.images.standby import find_service_placements
 from manager.state.lookup import node_name, summarize_names
-from manager.state.slot_pins import (
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, services_sharing_path
+from manager.state.volumes.group_locations import find_task_nodes
+from manager.state.volumes.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
     inherited_volumes,
@@ -23,9 +25,7 @@ from manager.state.slot_pins import (
     read_only_local_paths,
     written_local_paths,
 )
-from manager.state.slots import should_task_run
-from manager.state.standby import find_service_placements
-from manager.state.volumes import describe_nodes, find_volume_placement, is_node_ready
+from manager.state.volumes.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import StoreView
 
 

@@ -8,7 +8,7 @@ from common.model import Node, Service, Task, VolumePlacement
 from common.protocol.checkup import ERROR, WARNING
 from manager.findings.finding import Finding, Kind
 from manager.state.lookup import node_name
-from manager.state.slots import should_task_run
+from manager.state.tasks.slots import should_task_run
 from manager.store.base import StoreView
 
 _PRESSURE_TEXT = "this node is under disk pressure: its disk is nearly full, so new tasks prefer other nodes"

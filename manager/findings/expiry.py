@@ -15,7 +15,7 @@ from common.model import Cluster, Credential, Secret, Service, Token, User
 from common.model.user import CERTIFICATE, TOKEN
 from common.protocol.checkup import WARNING, DoctorFinding, certificate_expiry_findings, expiry_findings
 from manager.findings.finding import Finding, Kind
-from manager.state.user_credentials import iter_credentials
+from manager.state.access.user_credentials import iter_credentials
 from manager.store.base import StoreView
 
 MAX_TEMPORARY_LIFETIME = timedelta(hours=25)  # a credential for a day or less is meant to expire

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from common.model import Node, Service, Task
 from common.protocol.checkup import WARNING
 from manager.findings.finding import Finding, Kind
-from manager.state.image_waits import awaited_node_ids, describe_image_wait_remedy, find_image_wait_status
+from manager.state.images.image_waits import awaited_node_ids, describe_image_wait_remedy, find_image_wait_status
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
 

@@ -15,9 +15,9 @@ from common.model.volume_placement import BACKUP_ERROR_PREFIX
 from common.protocol.checkup import WARNING
 from manager.findings.finding import Finding, Kind
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
+from manager.state.backups.rehearsal import is_rehearsal
 from manager.state.lookup import node_name, stack_name_of
-from manager.state.rehearsal import is_rehearsal
-from manager.state.volumes import last_backup_time
+from manager.state.volumes.volumes import last_backup_time
 from manager.store.base import StoreView
 
 # These have a deadline, so a finding of the volume or the cluster reports them, whether they fail or hang.

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from common.model import Network, Node, PreviewGroup, RegistryBlob, RegistryContent, Service, Stack, VolumePlacement
 from manager.findings.finding import Finding, Kind
 from manager.state.lookup import stack_name_of
-from manager.state.previews import find_group_of_stack, find_reserving_preview
+from manager.state.previews.previews import find_group_of_stack, find_reserving_preview
 from manager.store.base import StoreView
 
 PREVIEW_ALERT_PREFIX = "preview "

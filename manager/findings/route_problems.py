@@ -14,12 +14,11 @@ from common.web.idn import display_hostname
 from common.web.service_routes import acme_hostnames, closed_traefik_paths
 from manager.findings.overdue import format_last_success
 from manager.findings.web_details import PORT_CONFLICT_HINT
-from manager.state.certificate_budget import find_budget_wait
-from manager.state.health import ServiceHealth
 from manager.state.lookup import node_name, redact_if_hidden, stack_name_of
-from manager.state.preview_routes import describe_route_conflict
-from manager.state.previews import find_group_of_stack
-from manager.state.problems import (
+from manager.state.previews.preview_routes import describe_route_conflict
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.services.health import ServiceHealth
+from manager.state.status.problems import (
     CERTIFICATE,
     PORT,
     PROXY,
@@ -30,10 +29,11 @@ from manager.state.problems import (
     exposed_port,
     find_closed_ports,
 )
-from manager.state.request_failures import find_request_problem
-from manager.state.scale import wakes_on_request
-from manager.state.slots import desired_replicas, reported_task_status, should_task_run
-from manager.state.web_certificates import find_serving_certificate, is_from_previous_ca
+from manager.state.status.request_failures import find_request_problem
+from manager.state.tasks.scale import wakes_on_request
+from manager.state.tasks.slots import desired_replicas, reported_task_status, should_task_run
+from manager.state.web.certificate_budget import find_budget_wait
+from manager.state.web.web_certificates import find_serving_certificate, is_from_previous_ca
 from manager.store.base import StoreView
 from manager.store.resource_keys import resource_key
 from manager.validation.web import describe_unreachable_forward_auth

@@ -9,7 +9,7 @@ from common.model import Service
 from common.protocol.checkup import WARNING
 from manager.findings.finding import Finding, Kind
 from manager.state.lookup import stack_name_of
-from manager.state.runs import SKIPPED, active_job_runs, list_job_runs, run_blocked_reason
+from manager.state.tasks.runs import SKIPPED, active_job_runs, list_job_runs, run_blocked_reason
 from manager.store.base import StoreView
 
 BLOCKING_RUN_WARNING_AGE = timedelta(days=1)  # a younger run is only a notice

@@ -18,10 +18,10 @@ from manager.findings.schedules import blocked_schedule_findings, blocked_schedu
 from manager.findings.stacks import describe_origin
 from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
-from manager.state.health import CONVERGING
 from manager.state.lookup import stack_name_of
-from manager.state.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
 from manager.state.progress_lookup import current_progress
+from manager.state.services.health import CONVERGING
+from manager.state.status.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
 from manager.store.base import StoreView
 
 

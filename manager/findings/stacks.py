@@ -12,8 +12,8 @@ from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import describe_last_git_poll
 from manager.stacks.gitops.builds import find_failing_build
 from manager.stacks.history.deploy_history import find_latest_deploy
-from manager.state.commit_inputs import find_restricting_user
-from manager.state.progress import describe_revision
+from manager.state.access.commit_inputs import find_restricting_user
+from manager.state.stacks.progress import describe_revision
 from manager.store.base import StoreView
 
 STACK_ALERT_PREFIX = "stack "  # distinguishes a stack's alert from that of a service, whose name has no space

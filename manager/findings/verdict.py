@@ -16,8 +16,8 @@ from common.web.service_routes import explicit_web_routes, is_private_hostname, 
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings import route_problems
 from manager.findings.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
-from manager.state.health import HEALTHY, ServiceHealth, assess_health
-from manager.state.problems import (
+from manager.state.services.health import HEALTHY, ServiceHealth, assess_health
+from manager.state.status.problems import (
     CERTIFICATE,
     DNS,
     PORT,
@@ -30,7 +30,7 @@ from manager.state.problems import (
     find_restore_problem,
     find_task_problem,
 )
-from manager.state.recent_restarts import RecentRestarts, find_recent_restarts
+from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import unenforced_access_controls
 from manager.web_dns import HostnameChecker

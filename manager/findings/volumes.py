@@ -13,10 +13,10 @@ from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import find_stall_cause, volume_backup_findings
 from manager.scheduling.scheduler.replicas import replica_shortage_reason, replication_lag
 from manager.state.lookup import stack_name_of
-from manager.state.replication_speed import slow_sync_findings
-from manager.state.volume_lineage import has_current_replica
-from manager.state.volume_losses import describe_volume_loss, suggest_loss_remedy
-from manager.state.volumes import (
+from manager.state.volumes.replication_speed import slow_sync_findings
+from manager.state.volumes.volume_lineage import has_current_replica
+from manager.state.volumes.volume_losses import describe_volume_loss, suggest_loss_remedy
+from manager.state.volumes.volumes import (
     find_volume_conflict,
     mounted_volume_names,
     services_pinned_to_volume,

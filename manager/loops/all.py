@@ -46,7 +46,7 @@ from manager.loops.upgrade_lease import UpgradeLeaseLoop
 from manager.loops.volume_failover import VolumePlacementLoop
 from manager.loops.volume_lineage import VolumeLineageLoop
 from manager.scheduling.scheduler.usage import NodeLoadCache
-from manager.state.slots import IdGenerator
+from manager.state.tasks.slots import IdGenerator
 from manager.state.vault import Vault
 
 

@@ -26,8 +26,8 @@ from manager.scheduling.allocator.services import (
     is_endpoint_allocated,
     service_overlay_networks,
 )
-from manager.state.slots import EXITED_STATES, should_task_run
-from manager.state.specs import task_template_at_version, uses_ingress
+from manager.state.tasks.slots import EXITED_STATES, should_task_run
+from manager.state.tasks.specs import task_template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 PENDING_MESSAGE = "pending task scheduling"
@@ -132,7 +132,7 @@ def _task_keys(change: ObjectChange) -> tuple[str, ...]:
 
 
 def _keys_if_task_finished(change: ObjectChange) -> tuple[str, ...]:
-    """Return the key of the task's service, which may release its ports (manager/state/released_ports.py)."""
+    """Return the key of the task's service, which may release its ports (manager/state/networks/released_ports.py)."""
     _, task = change.as_tasks()
     if task is None or not task.service_id or task.status.state not in EXITED_STATES:
         return ()

@@ -14,8 +14,8 @@ from common.model import BackupTarget, BackupTargetSpec, Node
 from common.model.feature_gates import REPOSITORY_REPORTS
 from common.model.target import NODES_PREFIX
 from manager.loops.base import Requeue
-from manager.state.backup_repositories import find_repository_hosts, reported_repository
-from manager.state.backup_targets import volumes_using_backup_target
+from manager.state.backups.backup_repositories import find_repository_hosts, reported_repository
+from manager.state.backups.backup_targets import volumes_using_backup_target
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 _ALL_KEY = "all"

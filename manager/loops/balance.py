@@ -20,8 +20,8 @@ from manager.loops.base import Requeue, TaskCreatingLoop
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.filters import is_schedulable
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
-from manager.state.policy import service_policy
-from manager.state.slots import (
+from manager.state.services.policy import service_policy
+from manager.state.tasks.slots import (
     IdGenerator,
     is_task_stopped,
     new_task,

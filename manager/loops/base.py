@@ -15,7 +15,7 @@ import msgspec
 
 from common.ids import random_object_id
 from common.model import TaskState
-from manager.state.slots import IdGenerator
+from manager.state.tasks.slots import IdGenerator
 from manager.store.base import Change, ObjectChange, StoredObject, StoreView
 
 

@@ -27,8 +27,8 @@ from common.model import (
     WebCertificate,
 )
 from manager.loops.base import Requeue
+from manager.state.access.user_credentials import limit_login_sessions
 from manager.state.field_paths import map_field
-from manager.state.user_credentials import limit_login_sessions
 from manager.store.base import Change, ObjectChange, PutObject, StoredObject, StoreView
 
 # The times from which something is measured, as attribute paths.

@@ -19,7 +19,7 @@ from common.model.service import Dependency
 from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
 from manager.loops.rollback import UpdateFailure, roll_back_service
-from manager.state.dependencies import (
+from manager.state.services.dependencies import (
     first_unmet_dependency,
     has_failed_condition,
     has_failed_for_good,
@@ -27,9 +27,9 @@ from manager.state.dependencies import (
     resolve_dependency,
     was_removed_directly,
 )
-from manager.state.policy import service_policy
-from manager.state.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
-from manager.state.task_counts import tasks_in_phase
+from manager.state.services.policy import service_policy
+from manager.state.tasks.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
+from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.validation.admission import admit_forced_restart
 

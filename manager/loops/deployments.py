@@ -1,4 +1,4 @@
-"""Records each service's progress in its stack's revisions (manager/state/progress.py)."""
+"""Records each service's progress in its stack's revisions (manager/state/stacks/progress.py)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from common.compose.names import STACK_LABEL
 from common.model import Service, Stack, Task
 from common.model.stack import DEPLOYING
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
-from manager.state.legacy_progress import convert_legacy_stack
-from manager.state.progress import advance_progress, advance_stack, is_unfinished, monitor_deadline
 from manager.state.progress_lookup import find_service_stack, progress_in_revision
+from manager.state.stacks.legacy_progress import convert_legacy_stack
+from manager.state.stacks.progress import advance_progress, advance_stack, is_unfinished, monitor_deadline
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 # Health also changes with time and with the nodes' reports, neither of which is an event of the service.

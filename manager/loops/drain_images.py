@@ -16,9 +16,9 @@ from common.model.feature_gates import IMAGE_WAITS
 from common.model.task import ImageWait
 from manager.loops.scheduler import predict_node
 from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load, task_reservation
-from manager.state.image_waits import find_tasks_awaiting_node, has_awaited_image
-from manager.state.specs import task_spec
-from manager.state.standby import lacks_standby_image
+from manager.state.images.image_waits import find_tasks_awaiting_node, has_awaited_image
+from manager.state.images.standby import lacks_standby_image
+from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 from manager.validation.version_skew import find_outdated_manager
 

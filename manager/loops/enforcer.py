@@ -11,8 +11,8 @@ from common.model import Node, Task
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import may_stay_on_node
-from manager.state.slots import should_task_run, shut_down_task
-from manager.state.specs import task_spec
+from manager.state.tasks.slots import should_task_run, shut_down_task
+from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, ObjectChange, StoreView
 
 

@@ -21,9 +21,9 @@ from common.model.volume_placement import FAILOVER_NEVER, FailoverWait
 from manager.loops.volume_moves import is_reinstating
 from manager.scheduling.scheduler.failover_ties import describe_failover_tie
 from manager.scheduling.scheduler.replicas import failover_candidates, rank_failover_nodes
-from manager.state.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
-from manager.state.volume_lineage import describe_placement_conflict, find_orphaned_replica
-from manager.state.volumes import describe_manual_failover, has_replica, is_node_ready, may_start_empty
+from manager.state.volumes.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
+from manager.state.volumes.volume_lineage import describe_placement_conflict, find_orphaned_replica
+from manager.state.volumes.volumes import describe_manual_failover, has_replica, is_node_ready, may_start_empty
 from manager.store.base import StoreView
 
 MIN_CONTACT_AGE = 15.0  # seconds; a node that has lost its manager reconnects within 4

@@ -9,7 +9,8 @@ from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.stopped import stop_slot
 from manager.scheduling.scheduler.filters import may_stay_on_node, node_satisfies_placement
-from manager.state.slots import (
+from manager.state.services.stop_order import may_stop_tasks
+from manager.state.tasks.slots import (
     accepts_tasks,
     choose_task_version,
     group_by_slot,
@@ -22,8 +23,7 @@ from manager.state.slots import (
     stable_spec_version,
     task_lifecycle_changed,
 )
-from manager.state.specs import task_template_at_version
-from manager.state.stop_order import may_stop_tasks
+from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 

@@ -9,8 +9,9 @@ from common.model.service import JobRun
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.runs import active_job_runs, has_task_started, is_job_slot_done, list_job_runs
-from manager.state.slots import (
+from manager.state.services.stop_order import may_stop_tasks
+from manager.state.tasks.runs import active_job_runs, has_task_started, is_job_slot_done, list_job_runs
+from manager.state.tasks.slots import (
     accepts_tasks,
     desired_replicas,
     group_by_slot,
@@ -24,7 +25,6 @@ from manager.state.slots import (
     task_lifecycle_changed,
     total_completions,
 )
-from manager.state.stop_order import may_stop_tasks
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 

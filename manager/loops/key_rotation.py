@@ -31,8 +31,9 @@ from common.model.web import WEB_SECRET_CONTEXTS
 from manager.auth.ca import authority, removal, tokens
 from manager.auth.ca.rotation import desired_cluster_key_digest, managers_missing_next_key
 from manager.loops.base import Requeue
-from manager.state import pull_credentials, revision_contents
 from manager.state.field_paths import map_field
+from manager.state.images import pull_credentials
+from manager.state.stacks import revision_contents
 from manager.state.vault import Vault
 from manager.store.base import Change, ObjectChange, PutObject, StoredObject, StoreView
 

@@ -19,10 +19,16 @@ from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.state.policy import service_policy
-from manager.state.slot_pins import has_task_started, is_pinnable
-from manager.state.slots import desired_replicas, runs_at_most_once, service_mode_name, should_task_run, shut_down_task
-from manager.state.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
+from manager.state.services.policy import service_policy
+from manager.state.tasks.slots import (
+    desired_replicas,
+    runs_at_most_once,
+    service_mode_name,
+    should_task_run,
+    shut_down_task,
+)
+from manager.state.volumes.slot_pins import has_task_started, is_pinnable
+from manager.state.volumes.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 WAIT_POLL_INTERVAL = timedelta(seconds=10)  # a change to a setting, a service or another node can end a wait

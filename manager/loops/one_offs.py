@@ -9,7 +9,7 @@ from common.model import Service, Task
 from common.one_off import ATTACHED, COPIES_FILES_LABEL, ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.reaper import service_removal_changes
-from manager.state.slots import task_lifecycle_changed
+from manager.state.tasks.slots import task_lifecycle_changed
 from manager.store.base import Change, ObjectChange, StoreView
 
 ATTACHED_RETENTION = timedelta(seconds=10)  # lets a client read why its task failed

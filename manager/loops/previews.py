@@ -34,7 +34,8 @@ from common.preview_data import build_removal_request, read_preview_id, removal_
 from manager.loops.base import Requeue
 from manager.registry.garbage_collection import is_unreferenced, reachable_manifest_ids
 from manager.registry.mutations import delete_manifests
-from manager.state.preview_objects import (
+from manager.state.previews.previews import find_preview_group, preview_expiry
+from manager.state.removal.preview_objects import (
     describe_removal_blockers,
     describe_resource_uses,
     describe_volume_uses,
@@ -44,8 +45,7 @@ from manager.state.preview_objects import (
     find_preview_resources,
     find_preview_services,
 )
-from manager.state.preview_volumes import without_preview_volumes
-from manager.state.previews import find_preview_group, preview_expiry
+from manager.state.volumes.preview_volumes import without_preview_volumes
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 
 STOP_TIMEOUT = 10  # seconds until SIGKILL; a longer grace period would protect data that is about to be deleted

@@ -16,8 +16,14 @@ from common.model.stop_reason import StopReason
 from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.restart_backoff import is_task_start_held
-from manager.state.slots import is_on_lost_node, is_task_stopped, remove_task, should_task_run, task_lifecycle_changed
-from manager.state.specs import prune_past_task_templates, task_spec
+from manager.state.tasks.slots import (
+    is_on_lost_node,
+    is_task_stopped,
+    remove_task,
+    should_task_run,
+    task_lifecycle_changed,
+)
+from manager.state.tasks.specs import prune_past_task_templates, task_spec
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 
@@ -132,7 +138,7 @@ def _excess_history(view: StoreView, tasks: list[Task]) -> list[Task]:
 
 
 def _explains_boot_wait(previous: Task, newest: Task) -> bool:
-    """Return whether manager/state/boot_order.py still reads the previous task's reason, to hold the newest one."""
+    """Return whether manager/state/services/boot_order.py still reads the previous task's reason, to hold the newest one."""
     return previous.status.reason in BOOT_REASONS and is_task_start_held(newest)
 
 

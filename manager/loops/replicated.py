@@ -12,9 +12,10 @@ from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
 from manager.loops.stopped import stop_slots
-from manager.state.canary import keeps_approved_slot
-from manager.state.policy import service_policy
-from manager.state.slots import (
+from manager.state.services.policy import service_policy
+from manager.state.services.stop_order import may_stop_tasks
+from manager.state.tasks.canary import keeps_approved_slot
+from manager.state.tasks.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
     choose_task_version,
@@ -30,7 +31,6 @@ from manager.state.slots import (
     stable_spec_version,
     task_lifecycle_changed,
 )
-from manager.state.stop_order import may_stop_tasks
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 Slots = dict[int, list[Task]]

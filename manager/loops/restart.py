@@ -2,7 +2,7 @@
 
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
 (manager/loops/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
-then. After a boot, it also waits for its dependencies (manager/state/boot_order.py).
+then. After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
 
 On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/drain_images.py). A task of a start-first
 service then keeps running until its successor is healthy.
@@ -34,12 +34,15 @@ from manager.loops.restart_backoff import (
     restart_due_at,
 )
 from manager.scheduling.scheduler.evacuation import must_evacuate_task
-from manager.state.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
-from manager.state.canary import is_update_paused
-from manager.state.dependencies import is_update_in_progress
-from manager.state.disruption import is_running_healthy
-from manager.state.runs import active_job_runs
-from manager.state.slots import (
+from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
+from manager.state.services.dependencies import is_update_in_progress
+from manager.state.services.disruption import is_running_healthy
+from manager.state.services.stable_version import runs_fallback_version
+from manager.state.services.task_condition import slow_start_deadline
+from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.canary import is_update_paused
+from manager.state.tasks.runs import active_job_runs
+from manager.state.tasks.slots import (
     EXITED_STATES,
     IdGenerator,
     awaits_dependencies,
@@ -59,11 +62,8 @@ from manager.state.slots import (
     task_lifecycle_changed,
     task_waits_for_down_node,
 )
-from manager.state.specs import is_replaced_version
-from manager.state.stable_version import runs_fallback_version
-from manager.state.task_condition import slow_start_deadline
-from manager.state.update_order import starts_replacement_first
-from manager.state.volumes import awaits_volume_move
+from manager.state.tasks.specs import is_replaced_version
+from manager.state.volumes.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
 

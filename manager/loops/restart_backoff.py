@@ -16,11 +16,11 @@ from common.aio.backoff import backoff_delay
 from common.clock import pending_deadline
 from common.compose.names import STACK_LABEL
 from common.model import Service, Task, TaskState
-from manager.state.dependencies import is_replacing_tasks, resolve_dependency
-from manager.state.health import STABLE_UPTIME
-from manager.state.policy import service_policy
-from manager.state.slots import is_job, restart_delay, task_uptime, uses_compose_restart_delay
-from manager.state.task_counts import keeps_failing, tasks_in_phase
+from manager.state.services.dependencies import is_replacing_tasks, resolve_dependency
+from manager.state.services.health import STABLE_UPTIME
+from manager.state.services.policy import service_policy
+from manager.state.tasks.slots import is_job, restart_delay, task_uptime, uses_compose_restart_delay
+from manager.state.tasks.task_counts import keeps_failing, tasks_in_phase
 from manager.store.base import StoreView
 
 RESTARTS_BEFORE_BACKOFF = 8  # consecutive restarts before the delay starts to double

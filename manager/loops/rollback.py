@@ -17,21 +17,21 @@ from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
-from manager.state.dependencies import is_awaited_to_complete
 from manager.state.grants import create_deploy_caller
-from manager.state.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
-from manager.state.policy import is_exposed, serves_requests
-from manager.state.progress import with_progress, with_rollback
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
-from manager.state.slots import awaits_dependencies, is_job, should_task_run
-from manager.state.specs import is_trying_rotated_values
-from manager.state.stable_version import (
+from manager.state.services.dependencies import is_awaited_to_complete
+from manager.state.services.policy import is_exposed, serves_requests
+from manager.state.services.stable_version import (
     has_working_task_of,
     is_unproven,
     rollback_spec,
     with_restored_version,
     with_rollback_fallback,
 )
+from manager.state.stacks.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
+from manager.state.stacks.progress import with_progress, with_rollback
+from manager.state.tasks.slots import awaits_dependencies, is_job, should_task_run
+from manager.state.tasks.specs import is_trying_rotated_values
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_rollback
 

@@ -1,6 +1,6 @@
 """Derives the progress of a rolling update from its tasks: which slots are outdated, in progress, updated or failed.
 
-Nothing here is stored. manager/state/task_condition.py decides which problems of a task count as failures.
+Nothing here is stored. manager/state/services/task_condition.py decides which problems of a task count as failures.
 """
 
 from __future__ import annotations
@@ -20,9 +20,16 @@ from manager.loops.handover import expects_freed_resources, is_prepared
 from manager.loops.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
-from manager.state.canary import keeps_approved_slot
-from manager.state.policy import serves_requests, service_policy
-from manager.state.slots import (
+from manager.state.services.policy import serves_requests, service_policy
+from manager.state.services.stable_version import runs_fallback_version
+from manager.state.services.task_condition import (
+    TaskCondition,
+    classify_task,
+    is_unhealthy,
+    slow_start_deadline,
+)
+from manager.state.tasks.canary import keeps_approved_slot
+from manager.state.tasks.slots import (
     EXITED_STATES,
     group_by_slot,
     is_slot_finished,
@@ -32,14 +39,7 @@ from manager.state.slots import (
     stable_spec_version,
     timedelta_from_ns,
 )
-from manager.state.specs import is_rolling_back, is_version_outdated, route_ports
-from manager.state.stable_version import runs_fallback_version
-from manager.state.task_condition import (
-    TaskCondition,
-    classify_task,
-    is_unhealthy,
-    slow_start_deadline,
-)
+from manager.state.tasks.specs import is_rolling_back, is_version_outdated, route_ports
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
 

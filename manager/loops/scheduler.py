@@ -25,9 +25,9 @@ from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, find_no
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
-from manager.state.slots import FAILURE_STATES
-from manager.state.specs import task_spec
-from manager.state.volumes import (
+from manager.state.tasks.slots import FAILURE_STATES
+from manager.state.tasks.specs import task_spec
+from manager.state.volumes.volumes import (
     assign_volume_primary,
     explain_volume_pinning,
     find_volume_wait,

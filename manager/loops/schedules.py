@@ -16,9 +16,9 @@ from common.model.service import REPLACE_RUN, JobRun, Schedule
 from common.model.task import UNKNOWN_EXIT_CODE
 from manager.loops.base import Requeue
 from manager.loops.reaper import task_history_limit
-from manager.state.cron import last_scheduled_time, next_scheduled_time
-from manager.state.rehearsal import REHEARSAL_REASON, is_rehearsal
-from manager.state.runs import (
+from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
+from manager.state.tasks.cron import last_scheduled_time, next_scheduled_time
+from manager.state.tasks.runs import (
     RUNNING,
     SKIPPED,
     active_job_runs,
@@ -34,7 +34,7 @@ from manager.state.runs import (
     stop_active_runs,
     tasks_of_run,
 )
-from manager.state.slots import task_lifecycle_changed, timedelta_from_ns
+from manager.state.tasks.slots import task_lifecycle_changed, timedelta_from_ns
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 MAX_CLOCK_STEP_BACK = timedelta(hours=3)  # as in cron, setting the clock back by less than this repeats no runs

@@ -1,4 +1,4 @@
-"""Stores the pins of `shoal up` services (manager/state/slot_pins.py), so that they outlive their tasks."""
+"""Stores the pins of `shoal up` services (manager/state/volumes/slot_pins.py), so that they outlive their tasks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.model import Cluster, Node, Service, SlotPin, Stack, Task
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
-from manager.state.slot_pins import (
+from manager.state.volumes.slot_pins import (
     current_slot_pin,
     find_path_pins,
     has_task_started,
@@ -19,7 +19,7 @@ from manager.state.slot_pins import (
     pin_id,
     without_shared_paths,
 )
-from manager.state.slot_volumes import find_volume_heir
+from manager.state.volumes.slot_volumes import find_volume_heir
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.admission import restore_data_retention
 

@@ -22,8 +22,10 @@ from common.model.slot_pin import AnonymousVolume
 from common.model.volume_placement import FAILOVER_NEVER
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
-from manager.state.colocation import SERVICE_LINKS, find_group
-from manager.state.slot_pins import (
+from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.colocation import SERVICE_LINKS, find_group
+from manager.state.volumes.slot_pins import (
     current_slot_pin,
     current_volumes,
     find_imported_path_pins,
@@ -34,11 +36,9 @@ from manager.state.slot_pins import (
     mounted_local_paths,
     select_inheritable,
 )
-from manager.state.slot_volumes import find_slot_placements, find_volume_heir, retire_placement
-from manager.state.slots import should_task_run
-from manager.state.update_order import starts_replacement_first
-from manager.state.volume_lineage import next_primary_epoch
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.slot_volumes import find_slot_placements, find_volume_heir, retire_placement
+from manager.state.volumes.volume_lineage import next_primary_epoch
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 

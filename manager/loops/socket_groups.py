@@ -1,4 +1,4 @@
-"""Moves stateless tasks to the node of their socket group (manager/state/colocation.py).
+"""Moves stateless tasks to the node of their socket group (manager/state/volumes/colocation.py).
 
 The scheduler keeps a group together. Running tasks end up elsewhere if the socket is added to a stack that is already spread, or if
 the group's data moves or its node returns. As in a drain, such a task is shut down, and its replacement is scheduled as usual.
@@ -16,10 +16,10 @@ from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving
 from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
 from manager.scheduling.scheduler.read_only_paths import has_read_only_paths
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
-from manager.state.colocation import ColocationGroup, Link, find_group, find_socket_watchers
-from manager.state.group_locations import find_data_nodes, find_socket_group_node
-from manager.state.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
-from manager.state.volumes import pinned_volume_names
+from manager.state.tasks.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
+from manager.state.volumes.colocation import ColocationGroup, Link, find_group, find_socket_watchers
+from manager.state.volumes.group_locations import find_data_nodes, find_socket_group_node
+from manager.state.volumes.volumes import pinned_volume_names
 from manager.store.base import Change, ObjectChange, StoreView
 
 

@@ -13,7 +13,7 @@ from common.model import Config, Network, Node, Preview, Secret, Service, Stack,
 from common.preview_data import read_preview_id
 from manager.loops.base import Requeue, TaskEvent
 from manager.state.references import ReferenceReason, find_references, referencing_services
-from manager.state.slots import task_lifecycle_changed
+from manager.state.tasks.slots import task_lifecycle_changed
 from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
 
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, Version
 from common.model.stop_reason import StopReason
-from manager.state.slots import is_slot_finished, is_task_stopped, remove_task, should_task_run, shut_down_task
-from manager.state.specs import task_spec
+from manager.state.tasks.slots import is_slot_finished, is_task_stopped, remove_task, should_task_run, shut_down_task
+from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject, StoreView
 
 _DISREGARDED = Version(index=-1)

@@ -12,10 +12,10 @@ from common.model import Service, Task
 from common.model.service import UpdateGap
 from common.model.task import MAX_HOLD_TIME
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
-from manager.state.dependencies import is_awaited_to_complete, is_rollout_settled
-from manager.state.holds import is_in_update_gap, reported_ports
-from manager.state.slots import is_job
-from manager.state.task_counts import tasks_in_phase
+from manager.state.services.dependencies import is_awaited_to_complete, is_rollout_settled
+from manager.state.services.holds import is_in_update_gap, reported_ports
+from manager.state.tasks.slots import is_job
+from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 

@@ -29,15 +29,17 @@ from manager.loops.ordered import replaceable_slots, task_became_healthy
 from manager.loops.restart_backoff import delay_before_restart
 from manager.loops.rollback import KeepValues, UpdateFailure, roll_back_service
 from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
-from manager.state.canary import (
+from manager.state.services.dependencies import is_update_in_progress
+from manager.state.services.policy import active_update_policy
+from manager.state.services.stable_version import with_finished_update
+from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
     clear_approval_request,
     is_update_paused,
 )
-from manager.state.dependencies import is_update_in_progress
-from manager.state.policy import active_update_policy
-from manager.state.slots import (
+from manager.state.tasks.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
     awaits_dependencies,
@@ -48,10 +50,8 @@ from manager.state.slots import (
     shut_down_task,
     timedelta_from_ns,
 )
-from manager.state.specs import is_rolling_back, is_trying_rotated_values
-from manager.state.stable_version import with_finished_update
-from manager.state.update_order import starts_replacement_first
-from manager.state.volumes import awaits_volume_move
+from manager.state.tasks.specs import is_rolling_back, is_trying_rotated_values
+from manager.state.volumes.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 VOLUME_POLL_INTERVAL = timedelta(seconds=2)  # while a slot waits for its volume to move

@@ -40,15 +40,15 @@ from manager.scheduling.scheduler.replicas import (
     next_replica_check,
     select_replica_nodes,
 )
-from manager.state.colocation import colocated_volumes
-from manager.state.data_images import find_writer_images, merge_writer_images
-from manager.state.disruption import find_unhealthy_sibling_task
-from manager.state.final_syncs import has_final_sync
-from manager.state.group_locations import find_socket_group_volumes
 from manager.state.lookup import node_name
-from manager.state.slots import should_task_run, shut_down_task
-from manager.state.specs import task_spec
-from manager.state.volume_lineage import (
+from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.tasks.slots import should_task_run, shut_down_task
+from manager.state.tasks.specs import task_spec
+from manager.state.volumes.colocation import colocated_volumes
+from manager.state.volumes.data_images import find_writer_images, merge_writer_images
+from manager.state.volumes.final_syncs import has_final_sync
+from manager.state.volumes.group_locations import find_socket_group_volumes
+from manager.state.volumes.volume_lineage import (
     changed_volume_names,
     choose_volume_data,
     copies_on_node,
@@ -56,8 +56,8 @@ from manager.state.volume_lineage import (
     find_replica_states,
     promote_orphaned_replica,
 )
-from manager.state.volume_losses import record_volume_loss
-from manager.state.volumes import (
+from manager.state.volumes.volume_losses import record_volume_loss
+from manager.state.volumes.volumes import (
     NO_ELIGIBLE_NODE,
     assign_volume_primary,
     desired_placement_spec,

@@ -1,4 +1,4 @@
-"""Keeps each volume's placement in line with the lineages and epochs that nodes report (manager/state/volume_lineage.py)."""
+"""Keeps each volume's placement in line with the lineages and epochs that nodes report (manager/state/volumes/volume_lineage.py)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from datetime import timedelta
 
 from common.model import Node, VolumePlacement
 from manager.loops.base import Requeue
-from manager.state.volume_lineage import adopt_reported_data, changed_volume_names
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.volume_lineage import adopt_reported_data, changed_volume_names
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 VERIFICATION_POLL_INTERVAL = timedelta(seconds=2)  # while a restored placement waits for nodes to connect

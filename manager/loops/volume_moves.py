@@ -12,7 +12,7 @@ fails continues with another node.
 
 A revert (`revert_to`) is a move that sends no data: the target reinstates a set-aside volume, and the primary sets its data aside.
 
-Volumes mounted by the same task are colocated (manager/state/colocation.py) and take each step in the same commit. If they end up on
+Volumes mounted by the same task are colocated (manager/state/volumes/colocation.py) and take each step in the same commit. If they end up on
 different nodes, for example after a failover, they are moved back together.
 """
 
@@ -34,14 +34,14 @@ from manager.scheduling.scheduler.replicas import (
     recently_failed_targets,
     select_next_primary,
 )
-from manager.state.disruption import find_unhealthy_sibling_task
+from manager.state.images.standby import find_move_image_error, is_move_target_pulling
 from manager.state.lookup import node_name
-from manager.state.slots import should_task_run
-from manager.state.standby import find_move_image_error, is_move_target_pulling
-from manager.state.volume_lineage import has_current_replica
-from manager.state.volume_losses import SetAsideVolume, find_abandoned_data
-from manager.state.volume_restores import active_restores
-from manager.state.volumes import (
+from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.volume_lineage import has_current_replica
+from manager.state.volumes.volume_losses import SetAsideVolume, find_abandoned_data
+from manager.state.volumes.volume_restores import active_restores
+from manager.state.volumes.volumes import (
     find_stable_version_volumes,
     is_node_ready,
     is_primary_available,

@@ -32,7 +32,7 @@ from common.project_paths import (
 from common.projectfiles.path_history import original_path
 from common.specs.project_mounts import project_volume_mounts
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.volumes import find_volume_placement, task_mounts_volume
+from manager.state.volumes.volumes import find_volume_placement, task_mounts_volume
 from manager.store.base import StoreView
 
 

@@ -25,7 +25,7 @@ from common.model.stack import (
     VariableTemplate,
 )
 from common.text.commits import MAX_SUBJECT_LENGTH
-from manager.state.revision_contents import content_hmac, stack_content_seal_id
+from manager.state.stacks.revision_contents import content_hmac, stack_content_seal_id
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from common.auth.caller import DEPLOY, Caller
-from manager.state.previews import find_group_of_stack, find_preview_group
+from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.store.base import StoreView
 
 

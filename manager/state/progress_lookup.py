@@ -1,4 +1,4 @@
-"""Looks up what a stack's revisions have recorded about a service. manager/state/progress.py writes those records."""
+"""Looks up what a stack's revisions have recorded about a service. manager/state/stacks/progress.py writes those records."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.model import Revision, Service, Stack
 from common.model.stack import COMPLETED, REACHED_STATES, ROLLED_BACK, SKIPPED, SUCCEEDED, ServiceProgress
-from manager.state.specs import is_version_outdated
+from manager.state.tasks.specs import is_version_outdated
 from manager.store.base import StoreView
 
 

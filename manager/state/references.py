@@ -20,10 +20,10 @@ from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Node, PreviewGroup, Secret, Service, ServiceSpec, Stack, Task, TaskSpec
 from common.specs.volume_names import SLOT_TEMPLATE
 from manager.state.lookup import redact_if_hidden
-from manager.state.preview_wildcards import preview_groups_by_wildcard
+from manager.state.previews.preview_wildcards import preview_groups_by_wildcard
 from manager.state.scoped_view import view_for_caller
-from manager.state.slots import should_task_run, stable_spec_version
-from manager.state.volumes import mounted_volume_names
+from manager.state.tasks.slots import should_task_run, stable_spec_version
+from manager.state.volumes.volumes import mounted_volume_names
 from manager.store.base import StoreView
 from manager.store.resource_keys import (
     TEMPLATED_VOLUME_KEY,

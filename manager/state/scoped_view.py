@@ -31,7 +31,7 @@ from common.model.kinds import kind_noun
 from common.project_paths import files_repository, is_files_repository
 from manager.state.bootstrap import is_predefined_network
 from manager.state.grants import is_stack_granted
-from manager.state.previews import find_group_of_stack, find_preview_group, find_reserving_preview
+from manager.state.previews.previews import find_group_of_stack, find_preview_group, find_reserving_preview
 from manager.store.base import CommitEvent, StoredObject, StoreView, T
 
 SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks

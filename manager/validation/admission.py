@@ -16,16 +16,21 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, Version
 from common.model.service import JobStatus
-from manager.state.canary import (
+from manager.state.scoped_view import view_for_caller
+from manager.state.services.policy import with_policy
+from manager.state.services.stable_version import (
+    needs_new_tasks_to_verify,
+    with_restart_fallback,
+    with_stable_version,
+)
+from manager.state.tasks.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
     is_update_paused,
 )
-from manager.state.policy import with_policy
-from manager.state.runs import reschedule_job, start_job_run
-from manager.state.scale import preserve_autoscaled_replicas, with_replica_count
-from manager.state.scoped_view import view_for_caller
-from manager.state.slots import (
+from manager.state.tasks.runs import reschedule_job, start_job_run
+from manager.state.tasks.scale import preserve_autoscaled_replicas, with_replica_count
+from manager.state.tasks.slots import (
     NOT_UNBLOCKED,
     current_generation,
     current_job_iteration,
@@ -33,13 +38,8 @@ from manager.state.slots import (
     is_job,
     without_dependency_wait,
 )
-from manager.state.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
-from manager.state.stable_version import (
-    needs_new_tasks_to_verify,
-    with_restart_fallback,
-    with_stable_version,
-)
-from manager.state.volumes import single_writer_volume
+from manager.state.tasks.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
+from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
     authorize_run_arguments,

@@ -9,8 +9,8 @@ from common.model import Autoscale, Service, ServiceSpec
 from common.model.web import TLS_PASSTHROUGH
 from common.notation.prometheus import parse_metric_selector
 from common.web.service_routes import explicit_web_routes
-from manager.state.scale import is_per_task_metric, utilization_baseline
-from manager.state.slots import desired_replicas
+from manager.state.tasks.scale import is_per_task_metric, utilization_baseline
+from manager.state.tasks.slots import desired_replicas
 
 MAX_TARGET_PERCENT = 10_000
 

@@ -26,7 +26,7 @@ from common.model import (
 )
 from common.model.kinds import kind_noun
 from common.project_paths import stack_of_project_volume
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.state.scoped_view import (
     caller_owns_name,
     is_shared_across_stacks,

@@ -44,7 +44,7 @@ from manager.state.scoped_view import (
     describe_shared_alternative,
     is_shared_across_stacks,
 )
-from manager.state.specs import is_same_task_template, task_template_at_version
+from manager.state.tasks.specs import is_same_task_template, task_template_at_version
 from manager.store.base import StoredObject, StoreView
 from manager.store.indices import object_name
 from manager.validation.hostname_grants import grant_command, is_hostname_granted, private_hostname_patterns

@@ -13,8 +13,8 @@ from common.compose.names import RETAINS_DATA_LABEL, STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, ServiceSpec, SlotPin
 from manager.state.scoped_view import caller_owns_name
-from manager.state.slot_pins import describe_pin_reasons, node_local_ports
-from manager.state.volumes import find_volume_placement, pinned_volume_sources, volumes_for_mount_source
+from manager.state.volumes.slot_pins import describe_pin_reasons, node_local_ports
+from manager.state.volumes.volumes import find_volume_placement, pinned_volume_sources, volumes_for_mount_source
 from manager.store.base import StoreView
 
 

@@ -36,7 +36,7 @@ from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS, volume_pl
 from common.specs.volume_placement import has_volume_affinity
 from common.text.suggest import did_you_mean, is_near_miss
 from common.web.service_routes import explicit_web_routes
-from manager.state.backup_targets import is_backup_target_missing
+from manager.state.backups.backup_targets import is_backup_target_missing
 from manager.state.lookup import redact_if_hidden
 from manager.store.base import StoreView
 from manager.validation.web import describe_unreachable_forward_auth

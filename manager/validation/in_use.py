@@ -6,7 +6,7 @@ from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Config, Network, PreviewGroup, Secret, Service, Task
 from manager.state.lookup import redact_if_hidden
 from manager.state.references import ReferenceReason, describe_holder, find_references, referencing_services
-from manager.state.slots import should_task_run
+from manager.state.tasks.slots import should_task_run
 from manager.store.base import StoreView
 from manager.store.resource_keys import ResourceKind
 

@@ -8,7 +8,7 @@ from common.compose.runtime_policy import labels_for_node, runtime_policy
 from common.errors import InvalidArgument
 from common.model import Node, ServiceSpec
 from common.specs.single_node import list_single_node_settings
-from manager.state.policy import is_exposed
+from manager.state.services.policy import is_exposed
 from manager.store.base import StoreView
 
 

@@ -10,7 +10,7 @@ from common.model.service import Canary
 from common.model.shared import Mount
 from common.notation.renamed import MOUNT_LABELS, SERVICE_LABELS
 from common.web.service_routes import own_traefik_labels, with_normalized_redirects
-from manager.state.slots import desired_replicas, total_completions
+from manager.state.tasks.slots import desired_replicas, total_completions
 from manager.store.base import StoreView
 
 

@@ -9,8 +9,8 @@ from common.errors import Conflict
 from common.model import Service, Stack, Volume, VolumePlacement
 from common.model.compose_import import STARTING
 from common.model.volume_restore import VolumeRestore
-from manager.state.compose_imports import active_imports, find_import
-from manager.state.volume_restores import active_restores, is_held_by_restore
+from manager.state.stacks.compose_imports import active_imports, find_import
+from manager.state.volumes.volume_restores import active_restores, is_held_by_restore
 from manager.store.base import Change, PutObject, StoreView
 
 

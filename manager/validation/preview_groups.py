@@ -30,11 +30,11 @@ from common.previews import iter_preview_prefixes
 from manager.registry.queries import repository_names
 from manager.scheduling.scheduler.constraints import parse_constraint
 from manager.state.bootstrap import is_predefined_network
-from manager.state.certificate_budget import MAX_PREVIEW_ORDERS
 from manager.state.lookup import require_object, summarize_names
-from manager.state.previews import find_group_of_stack, find_reserving_preview
+from manager.state.previews.previews import find_group_of_stack, find_reserving_preview
 from manager.state.references import find_references
 from manager.state.scoped_view import StackOwnership
+from manager.state.web.certificate_budget import MAX_PREVIEW_ORDERS
 from manager.store.base import StoreView
 from manager.validation.service import MIN_CPUS, MIN_MEMORY
 from manager.validation.version_skew import check_nodes_support_previews

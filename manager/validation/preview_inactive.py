@@ -16,7 +16,7 @@ from common.specs.volume_labels import (
     REPROVISION_LABEL,
     mount_placement_labels,
 )
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import StoreView
 from manager.validation.shared_middlewares import stack_of
 

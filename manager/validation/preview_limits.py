@@ -13,9 +13,9 @@ from common.model.preview import PreviewGroupSpec
 from common.model.service import Limit, Placement, Reservation, ResourceRequirements
 from common.one_off import ONE_OFF_LABEL
 from common.text.sizes import format_binary_size
-from manager.state.previews import find_group_of_stack
-from manager.state.runs import RUNNING, active_job_runs, evaluate_job_run
-from manager.state.slots import desired_replicas
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.tasks.runs import RUNNING, active_job_runs, evaluate_job_run
+from manager.state.tasks.slots import desired_replicas
 from manager.store.base import StoreView
 from manager.validation.confinement_policy import PolicyViolation, Violation
 from manager.validation.shared_middlewares import stack_of

@@ -26,8 +26,8 @@ from common.traefik.shared_middlewares import defined_middlewares, is_traefik_en
 from common.web.service_routes import explicit_web_routes, own_traefik_labels, referenced_traefik_middlewares
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.lookup import find_object
-from manager.state.preview_routes import describe_route_conflict
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.preview_routes import describe_route_conflict
+from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import SHARED_LABEL, view_for_caller
 from manager.store.base import Change, PutObject, StoreView

@@ -30,8 +30,13 @@ from common.model import (
 from common.model.kinds import kind_noun
 from common.reasons import ErrorCode
 from manager.state.lookup import summarize_names
-from manager.state.preview_objects import describe_removal_blockers
-from manager.state.previews import find_group_of_stack, find_preview, find_preview_group, find_reserving_preview
+from manager.state.previews.previews import (
+    find_group_of_stack,
+    find_preview,
+    find_preview_group,
+    find_reserving_preview,
+)
+from manager.state.removal.preview_objects import describe_removal_blockers
 from manager.state.scoped_view import StackOwnership
 from manager.store.base import Change, PutObject, StoredObject, StoreView
 from manager.store.indices import object_name

@@ -11,7 +11,7 @@ from common.errors import InvalidArgument, Unsupported
 from common.model import EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import OVERLAPS, Limit, Placement, Reservation, ResourceRequirements, TaskRestartPolicy
 from manager.scheduling.scheduler.constraints import parse_constraint
-from manager.state import cron
+from manager.state.tasks import cron
 from manager.store.indices import claimed_ports
 from manager.validation.autoscale import check_autoscale
 from manager.validation.container import check_container_spec

@@ -15,7 +15,7 @@ from common.model import Config, ContainerSpec, Node, Service, ServiceMode, Serv
 from common.model.service import Placement
 from common.notation.web import WEB_LABEL
 from common.web.service_routes import own_traefik_labels
-from manager.state.slots import desired_replicas
+from manager.state.tasks.slots import desired_replicas
 from manager.store.base import StoreView
 from manager.store.indices import scale_key
 

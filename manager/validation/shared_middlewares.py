@@ -20,7 +20,7 @@ from common.traefik.shared_middlewares import (
     referenced_middlewares,
 )
 from common.web.service_routes import defined_traefik_middlewares
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import StoreView
 
 

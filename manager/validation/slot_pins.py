@@ -12,9 +12,10 @@ from common.model.service import Placement
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.colocation import SERVICE_LINKS, find_group
 from manager.state.lookup import node_name
-from manager.state.slot_pins import (
+from manager.state.tasks.slots import desired_replicas, is_job, should_task_run
+from manager.state.volumes.colocation import SERVICE_LINKS, find_group
+from manager.state.volumes.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
     find_path_pins,
@@ -22,8 +23,7 @@ from manager.state.slot_pins import (
     repin_command,
     written_local_paths,
 )
-from manager.state.slots import desired_replicas, is_job, should_task_run
-from manager.state.volumes import describe_nodes, find_volume_placement, placed_volume_names, task_mounts_volume
+from manager.state.volumes.volumes import describe_nodes, find_volume_placement, placed_volume_names, task_mounts_volume
 from manager.store.base import StoreView
 
 

@@ -9,11 +9,11 @@ from common.compose.runtime_policy import runtime_policy
 from common.model import ServiceSpec
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
-from manager.state.colocation import Link, find_group, find_socket_watchers, has_constraints
-from manager.state.docker_volumes import describe_docker_volume_nodes, list_uncopied_volumes
-from manager.state.group_locations import find_data_nodes
-from manager.state.slot_pins import has_pinned_ports
-from manager.state.volumes import describe_nodes, shared_volume_warnings
+from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, has_constraints
+from manager.state.volumes.docker_volumes import describe_docker_volume_nodes, list_uncopied_volumes
+from manager.state.volumes.group_locations import find_data_nodes
+from manager.state.volumes.slot_pins import has_pinned_ports
+from manager.state.volumes.volumes import describe_nodes, shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
 from manager.validation.traefik import traefik_label_warnings

@@ -37,7 +37,7 @@ from common.model.feature_gates import (
 from common.reasons import ErrorCode
 from common.version import NODE_VERSION, describe_unsupported_release
 from manager.state.lookup import summarize_names
-from manager.state.volume_restores import active_restores
+from manager.state.volumes.volume_restores import active_restores
 from manager.store.base import CommitEvent, StoreView
 
 

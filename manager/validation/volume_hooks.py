@@ -11,7 +11,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.errors import InvalidArgument
 from common.model import Service, ServiceSpec
 from common.specs.volume_labels import LABEL_PREFIX, PLACEMENT_LABELS
-from manager.state.slots import desired_replicas
+from manager.state.tasks.slots import desired_replicas
 from manager.store.base import StoreView
 
 _HOOKS = ("pre_copy", "post_copy")

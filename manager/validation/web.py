@@ -19,7 +19,7 @@ from common.web.service_routes import (
     routes_from_labels,
 )
 from manager.state.lookup import redact_if_hidden
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import StoreView
 
 _EXCLUSIVE, _WEIGHTED = "exclusive", "weighted"

@@ -28,7 +28,7 @@ from manager.controllers.certificates.controller import AcmeContactUpdater, Cert
 from manager.controllers.certificates.dns01 import change_txt_record
 from manager.controllers.certificates.persistence import ACCOUNT_KEY_SEAL_ID, update_web_config
 from manager.controllers.runner import run_controllers
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.acme import ChallengeServer, challenge_server, configured_manager
 from tests.harness.pebble import EAB_CREDENTIALS, Pebble, pebble

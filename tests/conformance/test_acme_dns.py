@@ -18,7 +18,7 @@ from manager.controllers.certificates.account import AcmeUnreachableError
 from manager.controllers.certificates.controller import CertificateIssuer
 from manager.controllers.certificates.persistence import DNS_SETTINGS_SEAL_ID, update_web_config
 from manager.findings.route_problems import find_acme_problems
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.acme import ChallengeServer, challenge_server, configured_manager
 from tests.harness.dns_front import PRIMARY, RESOLVER, SECONDARY, DnsFront, dns_front

@@ -10,8 +10,8 @@ from manager.scheduling.allocator.addresses import address_to_int
 from manager.scheduling.allocator.services import all_published_ports
 from manager.scheduling.scheduler.takeover import shares_predecessor_resources
 from manager.scheduling.scheduler.usage import holds_resources, port_keys, task_reservation
-from manager.state.slots import group_by_slot, should_task_run
-from manager.state.specs import task_spec
+from manager.state.tasks.slots import group_by_slot, should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.store.base import ObjectChange, StoreView
 
 

@@ -18,7 +18,7 @@ from common.protocol import users_api
 from common.web import dashboard
 from common.web.dashboard import TICKET_PATH
 from manager.api.users import PATH
-from manager.state import user_credentials
+from manager.state.access import user_credentials
 from tests.harness.users import UserApi, serve_user_api
 from worker.api.dashboard import get_dashboard_session
 from worker.membership import authenticator

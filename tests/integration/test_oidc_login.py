@@ -21,7 +21,7 @@ from common.protocol import users_api
 from common.web.dashboard import SIGN_IN_PATH
 from manager.api.users import PATH
 from manager.auth.oidc import provider as provider_module
-from manager.state import user_credentials
+from manager.state.access import user_credentials
 from tests.harness.oidc_provider import CLIENT_ID, CLIENT_SECRET, FakeOidcProvider, run_oidc_provider
 from tests.harness.ports import free_port
 from tests.harness.users import UserApi, serve_user_api

@@ -15,7 +15,7 @@ from common.protocol.checkup import ERROR
 from common.protocol.wire import WebSettings
 from manager.dispatcher.proxy_config import cluster_probe_token
 from manager.findings.verdict import ServiceAssessor
-from manager.state.problems import DNS
+from manager.state.status.problems import DNS
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

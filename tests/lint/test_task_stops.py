@@ -30,9 +30,9 @@ def test_only_one_function_stops_tasks() -> None:
     paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
     writers = {writer for path in paths for writer in _find_desired_state_writers(path)}
     assert writers == {
-        "manager/state/slots.py: _stop_task",
+        "manager/state/tasks/slots.py: _stop_task",
         # These create or start a task.
-        "manager/state/slots.py: new_task",
+        "manager/state/tasks/slots.py: new_task",
         "manager/loops/restart.py: _inherit_restart_history",
         "manager/loops/restart.py: _start_when_due",
         # This changes only the worker's copy.

@@ -33,9 +33,9 @@ from manager.loops.all import create_control_loops
 from manager.loops.reaper import service_removal_changes
 from manager.loops.rollback import KeepValues
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
-from manager.state.health import ServiceHealth, assess_health
-from manager.state.specs import apply_service_spec
-from manager.state.stable_version import with_stable_version
+from manager.state.services.health import ServiceHealth, assess_health
+from manager.state.services.stable_version import with_stable_version
+from manager.state.tasks.specs import apply_service_spec
 from manager.store.base import Change, CommitEvent, PutObject
 from manager.store.codec import decode_transaction, encode_transaction
 from manager.store.store import StoreStateMachine

@@ -42,11 +42,11 @@ from common.protocol.wire import LoadReport
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
 from manager.loops.rollback import roll_back_service
 from manager.stacks.services.rerun import start_service
-from manager.state.canary import awaits_approval, promote_canary
-from manager.state.runs import run_blocked_reason
-from manager.state.scale import with_replica_count
-from manager.state.slots import desired_replicas, is_job, should_task_run
-from manager.state.specs import task_spec
+from manager.state.tasks.canary import awaits_approval, promote_canary
+from manager.state.tasks.runs import run_blocked_reason
+from manager.state.tasks.scale import with_replica_count
+from manager.state.tasks.slots import desired_replicas, is_job, should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject
 from manager.validation import admission
 from tests.simulation.cluster import Simulation, template

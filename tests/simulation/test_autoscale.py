@@ -31,7 +31,7 @@ from common.model.service import (
 from common.model.shared import HealthConfig
 from common.protocol.wire import LoadReport, LoadRequest
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
-from manager.state.scale import with_replica_count
+from manager.state.tasks.scale import with_replica_count
 from manager.store.base import PutObject
 from manager.validation.admission import admit_service_update
 from manager.validation.spec_warnings import spec_warnings

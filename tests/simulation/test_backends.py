@@ -18,9 +18,9 @@ from manager.dispatcher.subscriptions import SubscriptionIndex
 from manager.loops.rollback import roll_back_service
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
-from manager.state.holds import awaits_sole_dependency, find_held_ports
-from manager.state.policy import active_update_policy, service_policy
-from manager.state.specs import task_spec
+from manager.state.services.holds import awaits_sole_dependency, find_held_ports
+from manager.state.services.policy import active_update_policy, service_policy
+from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import CommitEvent, PutObject
 from tests.simulation.cluster import Simulation

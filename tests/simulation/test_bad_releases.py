@@ -16,8 +16,8 @@ from common.model.stack import MAX_REVISIONS
 from common.model.task import PORT_TIMEOUT_ERROR, UNHEALTHY_ERROR, ClosedPorts
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.stacks.revisions import default_rollback_revision
-from manager.state.specs import task_route_ports, task_spec
-from manager.state.task_condition import MAX_CONSECUTIVE_EXITS
+from manager.state.services.task_condition import MAX_CONSECUTIVE_EXITS
+from manager.state.tasks.specs import task_route_ports, task_spec
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan

@@ -13,7 +13,7 @@ from manager.loops.blob_replication import BlobReplicationLoop
 from manager.loops.driver import build_next_batch
 from manager.loops.workqueue import ReconcileQueue
 from manager.registry.mutations import record_fetched_blobs
-from manager.state.node_data import describe_data_lost_with_node
+from manager.state.removal.node_data import describe_data_lost_with_node
 from manager.store.base import DeleteObject, PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from common.compose.names import STACK_LABEL
 from common.model.shared import Mount
-from manager.state.colocation import SERVICE_LINKS, VOLUME_LINKS, Link, find_group
+from manager.state.volumes.colocation import SERVICE_LINKS, VOLUME_LINKS, Link, find_group
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_slot_pins import LOOPBACK, bind, deploy, service
 

@@ -11,11 +11,11 @@ import pytest
 from common.model import Service
 from manager.controllers.autoscale import tracker
 from manager.loops import replicated, restart, schedules
-from manager.state import health as health_module
-from manager.state.canary import awaits_approval, is_update_paused
-from manager.state.health import CONVERGING, FAILED, HEALTHY, assess_health
-from manager.state.runs import COMPLETE, active_job_runs, list_job_runs
-from manager.state.slots import desired_replicas
+from manager.state.services import health as health_module
+from manager.state.services.health import CONVERGING, FAILED, HEALTHY, assess_health
+from manager.state.tasks.canary import awaits_approval, is_update_paused
+from manager.state.tasks.runs import COMPLETE, active_job_runs, list_job_runs
+from manager.state.tasks.slots import desired_replicas
 from tests.simulation.combined_world import CONDITIONS, GOOD, NODES, CombinedWorld, image_of
 
 MAX_SEEDS_PER_BUG = 200  # the search stops at the first failure

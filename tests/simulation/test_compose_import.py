@@ -18,7 +18,7 @@ from common.model.compose_import import IMPORTED, RESTARTING, REVERTED, STARTING
 from manager.controllers.compose_imports import ComposeImportController
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.stacks.compose_import.planning import plan_import
-from manager.state.compose_imports import find_import, store_import
+from manager.state.stacks.compose_imports import find_import, store_import
 from tests.harness.virtual_time import run
 from tests.unit.manager.test_compose_import_plan import DEPLOY, VAULT, compose_project, new_cluster, prepare
 from worker.compose_import.importer import ComposeImporter

@@ -12,11 +12,11 @@ from common.model.service import Dependency, Replicated, ReplicatedJob, TaskRest
 from common.model.task import UNHEALTHY_ERROR, ContainerStatus
 from manager.loops.all import create_control_loops
 from manager.loops.workqueue import ReconcileQueue
-from manager.state.dependencies import first_unmet_dependency
-from manager.state.health import assess_health, describe_service_wait
-from manager.state.slots import awaits_dependencies, should_task_run
-from manager.state.specs import apply_service_spec
-from manager.state.task_counts import FAILING_THRESHOLD
+from manager.state.services.dependencies import first_unmet_dependency
+from manager.state.services.health import assess_health, describe_service_wait
+from manager.state.tasks.slots import awaits_dependencies, should_task_run
+from manager.state.tasks.specs import apply_service_spec
+from manager.state.tasks.task_counts import FAILING_THRESHOLD
 from manager.store.base import PutObject
 from manager.store.view import LiveStoreView
 from tests.simulation.cluster import Simulation, template

@@ -11,8 +11,8 @@ from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import default_rollback_revision, deployment_from_revision, get_stack_revision
 from manager.stacks.services.rerun import start_service
-from manager.state.policy import service_policy
-from manager.state.specs import apply_service_spec, task_route_ports
+from manager.state.services.policy import service_policy
+from manager.state.tasks.specs import apply_service_spec, task_route_ports
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.findings import list_alerts
 from tests.simulation.test_bad_releases import PORT, SHAPES, Site, define_service, start_site

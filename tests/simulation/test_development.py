@@ -20,10 +20,10 @@ from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.rerun import start_service
-from manager.state.health import assess_health
-from manager.state.slots import should_task_run
-from manager.state.specs import task_spec
-from manager.state.stable_version import is_marked_stable
+from manager.state.services.health import assess_health
+from manager.state.services.stable_version import is_marked_stable
+from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from manager.validation.admission import admit_forced_restart, admit_service_update

@@ -8,7 +8,7 @@ import pytest
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, UpdateConfig
 from common.model.service import Global, GlobalJob, Placement, Replicated, ReplicatedJob, TaskRestartPolicy
 from manager.stacks.services.rerun import start_service
-from manager.state.health import ServiceHealth
+from manager.state.services.health import ServiceHealth
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 

@@ -34,8 +34,8 @@ from manager.dispatcher.heartbeat_acks import HeartbeatAcks
 from manager.loops.all import create_control_loops
 from manager.loops.driver import ControlLoopDriver
 from manager.state.bootstrap import bootstrap_changes
-from manager.state.cluster_credentials import RegistryLogin
-from manager.state.cluster_credentials import seal_registry_login as sealed_login
+from manager.state.images.cluster_credentials import RegistryLogin
+from manager.state.images.cluster_credentials import seal_registry_login as sealed_login
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from manager.store.etcd.applier import EtcdLogApplier as Replica

@@ -19,8 +19,8 @@ from common.model.service import (
 from manager.loops import reaper, replicated, updater
 from manager.loops.reaper import service_removal_changes
 from manager.loops.rollback import roll_back_service
-from manager.state.canary import awaits_approval, promote_canary
-from manager.state.health import ServiceHealth, assess_health
+from manager.state.services.health import ServiceHealth, assess_health
+from manager.state.tasks.canary import awaits_approval, promote_canary
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 

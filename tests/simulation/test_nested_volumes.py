@@ -17,7 +17,7 @@ from common.project_paths import (
 )
 from manager.loops.rollback import roll_back_service
 from manager.scheduling.nested_volumes import with_nested_volumes
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume

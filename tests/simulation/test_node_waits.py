@@ -7,10 +7,10 @@ from common.model import Autoscale, ServiceSpec, Task, TaskState
 from common.model.service import Schedule, TaskRestartPolicy
 from manager.api.serializers import task_json
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
-from manager.state.health import DEGRADED, HEALTHY, assess_health
-from manager.state.problems import find_task_problem
-from manager.state.runs import COMPLETE, FAILED
-from manager.state.slots import is_waiting_for_node
+from manager.state.services.health import DEGRADED, HEALTHY, assess_health
+from manager.state.status.problems import find_task_problem
+from manager.state.tasks.runs import COMPLETE, FAILED
+from manager.state.tasks.slots import is_waiting_for_node
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_autoscale import AutoscaleWorld
 from tests.simulation.test_ordered_replicas import scale, slots

@@ -18,9 +18,9 @@ from common.model import (
 from common.model.service import Placement, Replicated
 from common.model.shared import Mount
 from manager.api.task_messages import task_status_message
-from manager.state.health import assess_health
-from manager.state.slots import is_waiting_for_node
-from manager.state.specs import task_spec
+from manager.state.services.health import assess_health
+from manager.state.tasks.slots import is_waiting_for_node
+from manager.state.tasks.specs import task_spec
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

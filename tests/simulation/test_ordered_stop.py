@@ -11,9 +11,9 @@ from common.model.service import Dependency
 from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.removal.teardown import plan_stack_removal, remove_in_order
 from manager.stacks.services.rerun import start_service
-from manager.state.health import assess_health
-from manager.state.slots import should_task_run
-from manager.state.stop_order import mark_stopped_in_order
+from manager.state.services.health import assess_health
+from manager.state.services.stop_order import mark_stopped_in_order
+from manager.state.tasks.slots import should_task_run
 from manager.store.base import PutObject
 from manager.validation.operations import check_operations_undisturbed
 from tests.simulation.cluster import Simulation

@@ -37,9 +37,9 @@ from manager.loops.previews import PreviewRemovalLoop
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.removal.teardown import plan_stack_removal
-from manager.state.preview_objects import describe_removal_blockers, is_image_name_kept
-from manager.state.preview_volumes import without_removed_previews
+from manager.state.removal.preview_objects import describe_removal_blockers, is_image_name_kept
 from manager.state.vault import Vault
+from manager.state.volumes.preview_volumes import without_removed_previews
 from manager.store.base import KINDS, DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, next_batch
 from tests.simulation.manifests import push, spec

@@ -17,8 +17,8 @@ from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.scheduling.scheduler.read_only_paths import PathRequirement, explain_stranded_slot
-from manager.state.repin import plan_repin
-from manager.state.slots import should_task_run
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

@@ -7,8 +7,8 @@ from common.api.parse import encode_base64_json_header
 from common.model import Deployment, Node, Service, Task, TaskState
 from common.model.slot_pin import AnonymousVolume
 from manager.stacks.deploys.no_start import without_starting_services
-from manager.state.health import assess_health
-from manager.state.pull_credentials import credentials_seal_id
+from manager.state.images.pull_credentials import credentials_seal_id
+from manager.state.services.health import assess_health
 from manager.store.base import PutObject
 from tests.harness.deploy_user import as_deploy_user
 from tests.simulation.test_bad_releases import (

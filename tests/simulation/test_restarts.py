@@ -12,7 +12,7 @@ from common.model.node import ClusterSpec, Orchestration
 from common.model.service import Dependency, Replicated, TaskRestartPolicy
 from common.reasons import Reason
 from manager.api import serializers
-from manager.state.problems import find_task_problem
+from manager.state.status.problems import find_task_problem
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import volume_service_spec

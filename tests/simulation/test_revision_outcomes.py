@@ -5,8 +5,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from common.model import Deployment, Service, Stack, Task
-from manager.state.progress import describe_revision
-from manager.state.specs import task_spec
+from manager.state.stacks.progress import describe_revision
+from manager.state.tasks.specs import task_spec
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_stacks import plan, two_node_cluster

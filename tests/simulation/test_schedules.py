@@ -11,9 +11,9 @@ from common.model import Cluster, ContainerSpec, ServiceMode, ServiceSpec, TaskS
 from common.model.service import Dependency, GlobalJob, JobRun, Placement, ReplicatedJob, Schedule, TaskRestartPolicy
 from common.model.shared import HealthConfig
 from common.model.task import UNKNOWN_EXIT_CODE, ContainerStatus
-from manager.state.health import assess_health
-from manager.state.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_job_run
-from manager.state.specs import task_spec
+from manager.state.services.health import assess_health
+from manager.state.tasks.runs import COMPLETE, FAILED, RUNNING, SKIPPED, STOPPED, last_run_error, start_job_run
+from manager.state.tasks.specs import task_spec
 from manager.store.base import PutObject
 from manager.validation.admission import admit_new_service, admit_service_update
 from tests.simulation.cluster import Simulation, template

@@ -29,9 +29,9 @@ from common.model.shared import EXTERNAL_LABEL, Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache
-from manager.state.repin import plan_repin
-from manager.state.slot_pins import current_slot_pins
-from manager.state.slots import reported_task_status
+from manager.state.tasks.slots import reported_task_status
+from manager.state.volumes.repin import plan_repin
+from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

@@ -8,9 +8,9 @@ from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
 from manager.api.drain_preview import DrainPreview
 from manager.stacks.plans.overlay_view import UncommittedChangesView
-from manager.state.node_data import describe_data_lost_with_node
-from manager.state.standby import describe_move_image_wait
-from manager.state.volumes import find_volume_placement
+from manager.state.images.standby import describe_move_image_wait
+from manager.state.removal.node_data import describe_data_lost_with_node
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_slot_pins import (

@@ -8,8 +8,8 @@ from common.model import SECOND, Cluster, Node, NodeSpec, ServiceMode, ServiceSp
 from common.model.node import ClusterSpec, Orchestration
 from common.model.service import Global, GlobalJob, Placement, Replicated, ReplicatedJob, TaskRestartPolicy
 from common.model.task import UNHEALTHY_ERROR
-from manager.state.health import ServiceHealth
-from manager.state.slots import new_task
+from manager.state.services.health import ServiceHealth
+from manager.state.tasks.slots import new_task
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 

@@ -16,9 +16,9 @@ from manager.stacks.gitops.gitops import enable_gitops_sync, plan_commit_deploy
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.removal.teardown import plan_stack_removal
-from manager.state.health import assess_health
-from manager.state.runs import start_job_run
-from manager.state.slots import should_task_run
+from manager.state.services.health import assess_health
+from manager.state.tasks.runs import start_job_run
+from manager.state.tasks.slots import should_task_run
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation

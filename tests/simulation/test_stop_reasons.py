@@ -12,7 +12,7 @@ from common.model.stop_reason import StopReason
 from common.reasons import Reason
 from manager.api.serializers import task_json
 from manager.api.summaries import summarize_task
-from manager.state.interruptions import find_last_interruption
+from manager.state.status.interruptions import find_last_interruption
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 

@@ -13,7 +13,7 @@ from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.removal.service_removal import plan_service_removal
 from manager.stacks.services.rerun import start_service
-from manager.state.health import assess_health
+from manager.state.services.health import assess_health
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation

@@ -12,7 +12,7 @@ from manager.loops import allocator
 from manager.loops.all import create_control_loops
 from manager.loops.base import TaskEvent, classify_task_change
 from manager.loops.reaper import TaskReaper
-from manager.state.slots import new_task
+from manager.state.tasks.slots import new_task
 from manager.store.base import ObjectChange, PutObject
 from tests.simulation.cluster import Simulation, template
 

@@ -7,8 +7,8 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Cluster, ContainerSpec, Node, Service, ServiceMode, ServiceSpec, TaskSpec, VolumePlacement
 from common.model.service import Global, Placement, Replicated, UpdateConfig
 from common.model.shared import EMPTY_ALLOWED, EMPTY_LABEL, Driver, Mount, VolumeOptions
-from manager.state.slots import is_waiting_for_node
-from manager.state.volumes import find_stranded_volumes
+from manager.state.tasks.slots import is_waiting_for_node
+from manager.state.volumes.volumes import find_stranded_volumes
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation

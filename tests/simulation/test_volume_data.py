@@ -13,8 +13,8 @@ from common.errors import Conflict
 from common.model import VolumePlacement
 from manager.api.backup_targets import promote_restored_volume
 from manager.api.volumes import move_volume
-from manager.state.colocation import colocated_volumes
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.colocation import colocated_volumes
+from manager.state.volumes.volumes import find_volume_placement
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec
 

@@ -9,7 +9,7 @@ from common.model import Node, Volume, VolumePlacement, VolumeSpec
 from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.loops.volume_moves import request_volume_move
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
-from manager.state.slots import is_waiting_for_node
+from manager.state.tasks.slots import is_waiting_for_node
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import NodeData, SimulatedVolume, volume_service_spec

@@ -13,8 +13,8 @@ from manager.api.volume_losses import RevertVolumeRequest, revert_volume
 from manager.api.volumes import move_volume
 from manager.findings.finding import Kind
 from manager.loops.volume_moves import CUTOVER_TIMEOUT, TARGET_POLL_INTERVAL
-from manager.state.slots import should_task_run
-from manager.state.volume_losses import acknowledge_volume_losses
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.volume_losses import acknowledge_volume_losses
 from manager.store.base import PutObject
 from tests.harness.findings import list_alerts, list_findings
 from tests.simulation.cluster import Simulation

@@ -19,7 +19,7 @@ from manager.stacks.removal.teardown import plan_stack_removal, remove_in_order
 from manager.stacks.services.rerun import start_service
 from manager.stacks.volumes.volume_restore import begin_restore, find_restore_blockers, finish_restore, store_restore
 from manager.state.vault import Vault
-from manager.state.volume_restores import find_restore
+from manager.state.volumes.volume_restores import find_restore
 from manager.store.base import PutObject, Store, StoreView
 from manager.store.retry import update_object
 from manager.store.store import open_store

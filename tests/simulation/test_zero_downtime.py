@@ -21,8 +21,8 @@ from common.model.shared import Mount
 from common.model.task import RESTARTING_MESSAGE, UNHEALTHY_ERROR
 from common.protocol.wire import ServiceEndpoint
 from manager.dispatcher.endpoints import build_service_endpoint
-from manager.state.policy import resolve_policy
-from manager.state.specs import task_route_ports
+from manager.state.services.policy import resolve_policy
+from manager.state.tasks.specs import task_route_ports
 from manager.store.base import Change, PutObject
 from tests.simulation.cluster import Simulation, template
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

@@ -19,7 +19,7 @@ from common.model import (
 from common.model.service import Replicated
 from common.model.shared import Mount, VolumeOptions
 from common.model.volume_placement import MOVE_READY, VolumeMoveReport
-from manager.state.volumes import task_mounts_volume
+from manager.state.volumes.volumes import task_mounts_volume
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 

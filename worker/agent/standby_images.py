@@ -1,4 +1,4 @@
-"""Pulls the images of the tasks that this node would run after a failover (manager/state/standby.py).
+"""Pulls the images of the tasks that this node would run after a failover (manager/state/images/standby.py).
 
 Image collection keeps them, because their services reference them. They give way to applications if the disk is nearly full.
 

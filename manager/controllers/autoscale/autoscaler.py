@@ -14,7 +14,7 @@ from common.model.service import ScalingStatus
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker, LoadReports
 from manager.controllers.runner import Controller
 from manager.dispatcher.remote.managers import LoadRequests
-from manager.state.slots import desired_replicas
+from manager.state.tasks.slots import desired_replicas
 from manager.store.base import PutObject, Store
 
 POLL_INTERVAL = 10.0  # seconds

@@ -30,11 +30,11 @@ from manager.controllers.autoscale.policy import (
     recommend_replicas,
     stabilize_recommendation,
 )
-from manager.state.dependencies import is_update_in_progress
 from manager.state.lookup import proxy_node_ids
-from manager.state.scale import utilization_baseline, wakes_on_request
-from manager.state.slots import desired_replicas
-from manager.state.specs import task_template_at_version
+from manager.state.services.dependencies import is_update_in_progress
+from manager.state.tasks.scale import utilization_baseline, wakes_on_request
+from manager.state.tasks.slots import desired_replicas
+from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import StoreView
 from manager.validation.admission import admit_replica_count
 

@@ -18,5 +18,5 @@ separate certificate, so that they do not block the others. Changing the CA make
 certificate is failing, reachability.py probes its hostnames, and brings the retry forward when one starts to reach the cluster.
 
 A certificate that no route uses is not renewed. It is deleted once it has expired and `find_references` finds no rollback that
-needs it (manager/state/web_certificates.py).
+needs it (manager/state/web/web_certificates.py).
 """

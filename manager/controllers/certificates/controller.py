@@ -18,9 +18,9 @@ from manager.controllers.certificates.account import AcmeError
 from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.proxy_config import affected_proxy_object_ids
-from manager.state.certificate_budget import find_budget_wait
 from manager.state.vault import Vault
-from manager.state.web_certificates import get_web_config, names_in_use
+from manager.state.web.certificate_budget import find_budget_wait
+from manager.state.web.web_certificates import get_web_config, names_in_use
 from manager.store.base import ObjectChange, PutObject, Store, StoreView
 from manager.store.retry import commit_with_retry
 

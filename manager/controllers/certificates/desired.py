@@ -20,7 +20,11 @@ from common.model.web import DNS_01, HTTP_01
 from common.web.service_routes import covers_hostname
 from manager.controllers.certificates.account import AcmeError, AcmeUnreachableError
 from manager.controllers.certificates.dns_wait import MAX_WAIT, ChallengePlan
-from manager.state.certificate_budget import (
+from manager.state.lookup import stack_name_of
+from manager.state.previews.preview_wildcards import preview_groups_by_wildcard
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.vault import Vault
+from manager.state.web.certificate_budget import (
     MAX_CERTIFICATES_PER_WEEK,
     WEEK,
     find_budget_wait,
@@ -29,11 +33,7 @@ from manager.state.certificate_budget import (
     next_time_within_limit,
     registered_domain,
 )
-from manager.state.lookup import stack_name_of
-from manager.state.preview_wildcards import preview_groups_by_wildcard
-from manager.state.previews import find_group_of_stack
-from manager.state.vault import Vault
-from manager.state.web_certificates import (
+from manager.state.web.web_certificates import (
     hostnames_needing_certificates,
     is_certificate_referenced,
     is_from_previous_ca,

@@ -22,7 +22,7 @@ from manager.controllers.certificates.account import AcmeError, DnsChallenge, ca
 from manager.controllers.certificates.dns01 import ProviderTimeoutError, change_txt_record, is_executable
 from manager.controllers.certificates.persistence import DNS_SETTINGS_SEAL_ID, update_certificate
 from manager.state.vault import Vault
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import PutObject, Store
 
 REMOVAL_RETRY_DELAY = timedelta(minutes=30)

@@ -23,7 +23,7 @@ from manager.api.web import PATH
 from manager.controllers.certificates.desired import apply_settings_change
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.state.vault import Vault
-from manager.state.web_certificates import get_web_config, names_in_use
+from manager.state.web.web_certificates import get_web_config, names_in_use
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.health_port import check_health_port
 

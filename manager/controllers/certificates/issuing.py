@@ -20,7 +20,7 @@ from manager.controllers.certificates.persistence import (
     update_web_config,
 )
 from manager.state.vault import Vault
-from manager.state.web_certificates import get_web_config, is_from_previous_ca
+from manager.state.web.web_certificates import get_web_config, is_from_previous_ca
 from manager.store.base import PutObject, Store
 
 MIN_RENEWAL_ADVANCE = timedelta(days=1)

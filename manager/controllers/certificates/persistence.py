@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Cluster, WebCertificate, WebConfig
 from common.model.web import WEB_SECRET_CONTEXTS
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import Change, PutObject, Store
 from manager.store.retry import commit_with_retry
 

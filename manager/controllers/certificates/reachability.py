@@ -17,7 +17,7 @@ from common.model import WebCertificate
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.runner import Controller
-from manager.state.web_certificates import names_in_use
+from manager.state.web.web_certificates import names_in_use
 from manager.store.base import ObjectChange, PutObject, Store, StoreView
 from manager.web_probe import HostnameReachability
 

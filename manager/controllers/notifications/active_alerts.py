@@ -30,8 +30,8 @@ from manager.findings.finder import Finder, Subject, create_finder, list_subject
 from manager.findings.finding import Finding
 from manager.findings.nodes import probe_findings, select_failed_checks
 from manager.findings.verdict import public_hostnames
-from manager.state.health import HEALTHY
 from manager.state.lookup import node_name
+from manager.state.services.health import HEALTHY
 from manager.store.base import ObjectChange, StoreView
 from manager.store.retry import update_object
 

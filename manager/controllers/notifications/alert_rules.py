@@ -30,11 +30,11 @@ from manager.findings.finding import (
 from manager.findings.previews import PREVIEW_ALERT_PREFIX
 from manager.findings.stacks import STACK_ALERT_PREFIX
 from manager.stacks.history.deploy_history import deploy_of_build
-from manager.state.canary import awaits_approval
-from manager.state.health import HEALTHY, assess_health
 from manager.state.progress_lookup import current_progress
-from manager.state.runs import last_run_error
-from manager.state.volumes import find_volume_placement
+from manager.state.services.health import HEALTHY, assess_health
+from manager.state.tasks.canary import awaits_approval
+from manager.state.tasks.runs import last_run_error
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import StoreView
 
 SERVICE_TOPICS = (SERVICES, UPDATES, DEPLOYS)

@@ -24,7 +24,7 @@ from manager.api.base import Endpoints
 from manager.context import Context
 from manager.controllers.registry_credentials import credential_helper
 from manager.controllers.registry_credentials.refresher import LogIn
-from manager.state.cluster_credentials import (
+from manager.state.images.cluster_credentials import (
     RegistryLogin,
     auth_headers_by_registry,
     find_registry_credentials,

@@ -16,7 +16,7 @@ from common.model.duty import Duty
 from manager.context import Context
 from manager.controllers.registry_credentials import credential_helper
 from manager.controllers.runner import Controller
-from manager.state.cluster_credentials import RegistryLogin, seal_registry_login, unseal_registry_login
+from manager.state.images.cluster_credentials import RegistryLogin, seal_registry_login, unseal_registry_login
 from manager.state.lookup import node_name
 from manager.store.base import ObjectChange
 from manager.store.retry import update_object

@@ -16,7 +16,7 @@ from manager.controllers.requests.decision import judge_route
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.state.lookup import proxy_node_ids
-from manager.state.request_failures import judged_routes, suspecting_nodes
+from manager.state.status.request_failures import judged_routes, suspecting_nodes
 from manager.store.base import ObjectChange, PutObject, Store, StoreView
 
 POLL_INTERVAL = 2.0  # seconds

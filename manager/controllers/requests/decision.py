@@ -12,8 +12,8 @@ from common.protocol.wire import RequestCounts
 from common.text.commits import format_commit
 from common.web.failing_requests import are_requests_failing
 from manager.state.lookup import stack_name_of
-from manager.state.slots import is_job
-from manager.state.task_counts import tasks_in_phase
+from manager.state.tasks.slots import is_job
+from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import StoreView
 
 MIN_FAILURES = 10

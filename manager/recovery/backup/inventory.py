@@ -30,10 +30,10 @@ from common.specs.project_mounts import is_unpinned_project_file
 from common.specs.volume_placement import is_placeable_volume
 from common.text.image_reference import parse_reference
 from manager.registry.garbage_collection import reachable_manifest_ids
-from manager.state.backup_targets import unseal_backup_target
+from manager.state.backups.backup_targets import unseal_backup_target
 from manager.state.references import find_references
 from manager.state.vault import Vault
-from manager.state.volumes import find_volume_placement, volumes_for_mount_source
+from manager.state.volumes.volumes import find_volume_placement, volumes_for_mount_source
 from manager.store.base import StoreView
 
 

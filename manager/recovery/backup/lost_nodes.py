@@ -25,14 +25,14 @@ from common.model import (
 from common.model.registry import repository_object_id
 from common.protocol.cluster_backup import RecoveredData
 from manager.auth.ca.removal import node_removal_changes
-from manager.state.backup_targets import find_backup_target, seal_backup_target
-from manager.state.rehearsal import REHEARSAL_REASON
-from manager.state.repin import move_pin
-from manager.state.runs import RUNNING, evaluate_job_run, list_job_runs, stop_active_runs
-from manager.state.slot_pins import all_pins, describe_pin_reasons
+from manager.state.backups.backup_targets import find_backup_target, seal_backup_target
+from manager.state.backups.rehearsal import REHEARSAL_REASON
+from manager.state.tasks.runs import RUNNING, evaluate_job_run, list_job_runs, stop_active_runs
 from manager.state.vault import Vault
-from manager.state.volume_lineage import choose_volume_data
-from manager.state.volume_losses import record_volume_loss
+from manager.state.volumes.repin import move_pin
+from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons
+from manager.state.volumes.volume_lineage import choose_volume_data
+from manager.state.volumes.volume_losses import record_volume_loss
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 LOSS_CAUSE = "all nodes were lost"

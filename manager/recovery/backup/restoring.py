@@ -27,9 +27,9 @@ from manager.recovery.backup.lost_nodes import replace_lost_nodes
 from manager.stacks.compose_import.transitions import abandon_import
 from manager.stacks.volumes.volume_restore import finish_restore
 from manager.state.bootstrap import new_manager_node
-from manager.state.compose_imports import active_imports
+from manager.state.stacks.compose_imports import active_imports
 from manager.state.vault import Vault
-from manager.state.volume_restores import active_restores
+from manager.state.volumes.volume_restores import active_restores
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.store.codec import encode_transaction
 from manager.store.store import StateStore, StoreStateMachine
@@ -116,7 +116,7 @@ def _restore_changes(view: StoreView, vault: Vault, node_id: str, address: str) 
         cluster = replace(cluster, next_key="")
     cluster = _start_backup_branch(cluster, view.now)
     yield PutObject(removal.rotate_grant_salt(cluster))
-    # Volumes may have moved since the backup. Their tasks wait until the nodes have reported (manager/state/volume_lineage.py).
+    # Volumes may have moved since the backup. Their tasks wait until the nodes have reported (manager/state/volumes/volume_lineage.py).
     yield from (
         PutObject(replace(placement, unverified=True, pending_removal=False)) for placement in view.all(VolumePlacement)
     )

@@ -25,10 +25,10 @@ from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
-from manager.state.policy import service_policy
-from manager.state.slots import awaits_dependencies, desired_replicas, service_mode_name
-from manager.state.specs import route_ports
-from manager.state.update_order import starts_replacement_first
+from manager.state.services.policy import service_policy
+from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.slots import awaits_dependencies, desired_replicas, service_mode_name
+from manager.state.tasks.specs import route_ports
 from manager.store.base import StoreView
 
 _STATELESS_MOUNT_TYPES = ("tmpfs", "image")

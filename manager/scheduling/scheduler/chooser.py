@@ -32,10 +32,10 @@ from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeL
 from manager.scheduling.scheduler.read_only_paths import ReadOnlyPathFilter
 from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.state.image_waits import find_drain_target
-from manager.state.standby import find_standby_nodes, lacks_standby_image, standby_group
-from manager.state.stopped_tasks import find_stopped_predecessor_node
-from manager.state.volumes import local_volume_names, previous_task_node, previous_volume_location
+from manager.state.images.image_waits import find_drain_target
+from manager.state.images.standby import find_standby_nodes, lacks_standby_image, standby_group
+from manager.state.tasks.stopped_tasks import find_stopped_predecessor_node
+from manager.state.volumes.volumes import local_volume_names, previous_task_node, previous_volume_location
 from manager.store.base import StoreView
 
 

@@ -25,11 +25,10 @@ from manager.scheduling.scheduler.replicas import (
 )
 from manager.scheduling.scheduler.usage import compute_node_load, task_reservation
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
-from manager.state.colocation import colocated_volumes, has_socket_link
-from manager.state.dependencies import list_running_dependencies
-from manager.state.disruption import find_unhealthy_sibling_task
-from manager.state.slot_pins import has_pinned_ports, inherited_volumes, is_pinnable
-from manager.state.slots import (
+from manager.state.services.dependencies import list_running_dependencies
+from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.slots import (
     awaits_dependencies,
     is_job,
     is_task_stopped,
@@ -37,9 +36,15 @@ from manager.state.slots import (
     service_mode_name,
     should_task_run,
 )
-from manager.state.update_order import starts_replacement_first
-from manager.state.volume_restores import active_restores
-from manager.state.volumes import data_volume_names, is_primary_available, pinned_volume_names, task_mounts_volume
+from manager.state.volumes.colocation import colocated_volumes, has_socket_link
+from manager.state.volumes.slot_pins import has_pinned_ports, inherited_volumes, is_pinnable
+from manager.state.volumes.volume_restores import active_restores
+from manager.state.volumes.volumes import (
+    data_volume_names,
+    is_primary_available,
+    pinned_volume_names,
+    task_mounts_volume,
+)
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
 

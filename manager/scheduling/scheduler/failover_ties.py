@@ -12,8 +12,8 @@ from common.model import Node, TaskSpec, VolumePlacement
 from manager.scheduling.scheduler.filters import external_volumes
 from manager.scheduling.scheduler.pins import list_volume_anchors
 from manager.scheduling.scheduler.replicas import failover_candidates
-from manager.state.slot_pins import repin_command
-from manager.state.volumes import (
+from manager.state.volumes.slot_pins import repin_command
+from manager.state.volumes.volumes import (
     desired_placement_spec,
     has_replica,
     is_node_ready,

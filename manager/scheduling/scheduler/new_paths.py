@@ -8,7 +8,7 @@ from common.model import Node, Service, TaskSpec
 from common.project_paths import root_volume_around
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_node_affinity
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import StoreView
 
 

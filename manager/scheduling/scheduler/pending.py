@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 from common.clock import is_in_future
 from common.model import Task, TaskState
-from manager.state.slots import FAILURE_STATES
+from manager.state.tasks.slots import FAILURE_STATES
 from manager.store.base import StoreView
 
 GroupKey = tuple[str, int, str]  # service ID, spec version, preassigned node ID

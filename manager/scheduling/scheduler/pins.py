@@ -8,7 +8,7 @@
 
 While a stack is being imported from Docker Compose, that node takes precedence.
 
-A task that is not pinned prefers the node of its socket group (manager/state/colocation.py), or else the node with its empty or
+A task that is not pinned prefers the node of its socket group (manager/state/volumes/colocation.py), or else the node with its empty or
 detached anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
 its whole group. It moves only to a node with its read-only host paths (manager/scheduling/scheduler/read_only_paths.py).
 """
@@ -28,10 +28,18 @@ from common.specs.bind_mounts import mounted_host_paths
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.read_only_paths import PathRequirement, find_path_requirement
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.state.colocation import SERVICE_LINKS, ColocationGroup, Link, find_group, has_constraints, has_socket_link
-from manager.state.group_locations import find_socket_group_node
 from manager.state.lookup import node_name
-from manager.state.slot_pins import (
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.colocation import (
+    SERVICE_LINKS,
+    ColocationGroup,
+    Link,
+    find_group,
+    has_constraints,
+    has_socket_link,
+)
+from manager.state.volumes.group_locations import find_socket_group_node
+from manager.state.volumes.slot_pins import (
     current_slot_pin,
     current_slot_pins,
     describe_pinned_data,
@@ -45,9 +53,8 @@ from manager.state.slot_pins import (
     node_local_ports,
     repin_command,
 )
-from manager.state.slot_volumes import slot_volume_paths
-from manager.state.slots import should_task_run
-from manager.state.volumes import (
+from manager.state.volumes.slot_volumes import slot_volume_paths
+from manager.state.volumes.volumes import (
     find_volume_placement,
     is_node_ready,
     nodes_with_volume,

@@ -15,14 +15,14 @@ from common.model.feature_gates import HOST_PATH_REPORTS
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NodeLoad
-from manager.state.slot_pins import (
+from manager.state.volumes.slot_pins import (
     current_slot_pin,
     describe_pinned_node,
     is_pinnable,
     read_only_local_paths,
     repin_command,
 )
-from manager.state.volumes import services_pinned_to_volume, slot_of_volume
+from manager.state.volumes.volumes import services_pinned_to_volume, slot_of_volume
 from manager.store.base import StoreView
 
 

@@ -19,12 +19,12 @@ from manager.scheduling.scheduler.placement import node_label_value, spread_labe
 from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements, has_read_only_paths
 from manager.scheduling.scheduler.usage import compute_node_load
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
-from manager.state.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
-from manager.state.group_locations import find_socket_group_volumes
+from manager.state.images.standby import lacks_standby_image
 from manager.state.lookup import node_name, summarize_names
-from manager.state.standby import lacks_standby_image
-from manager.state.volume_lineage import find_replica_states, has_current_replica
-from manager.state.volumes import (
+from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
+from manager.state.volumes.group_locations import find_socket_group_volumes
+from manager.state.volumes.volume_lineage import find_replica_states, has_current_replica
+from manager.state.volumes.volumes import (
     find_stable_version_volumes,
     find_volume_placement,
     is_node_ready,

@@ -13,7 +13,7 @@ from common.model import Node, Service
 from common.model.feature_gates import STANDBY_IMAGES
 from common.net.registry_address import LOOPBACK_REGISTRY
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.standby import standby_group
+from manager.state.images.standby import standby_group
 from manager.store.base import StoreView
 
 STANDBY_NODE_COUNT = 3  # so that tasks can still be spread after one of them fails

@@ -13,8 +13,8 @@ from common.model import Task, TaskSpec, TaskState
 from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter
 from manager.scheduling.scheduler.usage import NodeLoad, holds_resources, task_reservation
-from manager.state.slots import should_task_run
-from manager.state.specs import task_spec
+from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
 

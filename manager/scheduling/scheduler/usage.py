@@ -13,7 +13,7 @@ import msgspec
 
 from common.model import Node, PortConfig, Task, TaskSpec, TaskState
 from common.model.service import Reservation
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 
 NO_RESERVATION = Reservation()

@@ -16,8 +16,8 @@ from common.specs.volume_labels import (
 from common.specs.volume_placement import has_volume_affinity
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, summarize_names
-from manager.state.replication_speed import slow_sync_findings
-from manager.state.volumes import find_volume_placement, services_pinned_to_volume, volumes_for_mount_source
+from manager.state.volumes.replication_speed import slow_sync_findings
+from manager.state.volumes.volumes import find_volume_placement, services_pinned_to_volume, volumes_for_mount_source
 from manager.store.base import StoreView
 
 ADD_MANAGERS_HINT = "use `shoal node promote` to reach 3 managers"

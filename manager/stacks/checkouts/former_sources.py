@@ -20,8 +20,8 @@ from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record
 from manager.stacks.variables.variables import create_variables_record
-from manager.state.data_images import has_service_data
 from manager.state.vault import Vault
+from manager.state.volumes.data_images import has_service_data
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 

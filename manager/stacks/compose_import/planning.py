@@ -33,11 +33,11 @@ from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.plans.volumes import stack_volume_names
 from manager.stacks.revisions import find_stack
 from manager.stacks.services.services import VolumeMismatch
-from manager.state.compose_imports import find_import, store_import
 from manager.state.lookup import node_name, require_object, summarize_names
+from manager.state.stacks.compose_imports import find_import, store_import
 from manager.state.vault import Vault
-from manager.state.volume_lineage import find_reported_copies
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.volume_lineage import find_reported_copies
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject, StoreView
 from manager.validation.normalization import uses_traefik_labels
 from manager.validation.operations import check_not_being_imported

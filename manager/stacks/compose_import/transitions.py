@@ -30,16 +30,16 @@ from common.model.compose_import import (
 from common.protocol.compose_import_api import ImportReport
 from common.specs.bind_mounts import read_only_host_paths
 from manager.stacks.removal.teardown import plan_stack_removal, remove_in_order
-from manager.state import health
-from manager.state.compose_imports import store_import
-from manager.state.progress import is_ready, monitor_deadline
-from manager.state.slot_pins import is_pinnable, new_slot_pin, pin_id, written_local_paths
-from manager.state.slots import NOT_UNBLOCKED, should_task_run
-from manager.state.specs import host_mode_ports
-from manager.state.stop_order import is_stopping, mark_stopped_in_order
-from manager.state.task_condition import TaskCondition, classify_task, find_previous_task
-from manager.state.task_counts import keeps_failing
-from manager.state.volumes import find_volume_placement
+from manager.state.services import health
+from manager.state.services.stop_order import is_stopping, mark_stopped_in_order
+from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task
+from manager.state.stacks.compose_imports import store_import
+from manager.state.stacks.progress import is_ready, monitor_deadline
+from manager.state.tasks.slots import NOT_UNBLOCKED, should_task_run
+from manager.state.tasks.specs import host_mode_ports
+from manager.state.tasks.task_counts import keeps_failing
+from manager.state.volumes.slot_pins import is_pinnable, new_slot_pin, pin_id, written_local_paths
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 
 

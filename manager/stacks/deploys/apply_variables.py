@@ -42,10 +42,10 @@ from manager.stacks.variables.variables import (
     store_variable_set,
     update_variables,
 )
-from manager.state.dependencies import find_stopped_dependency
 from manager.state.lookup import summarize_names
-from manager.state.previews import find_preview_group
+from manager.state.previews.previews import find_preview_group
 from manager.state.progress_lookup import find_running_revision, progress_in_revision
+from manager.state.services.dependencies import find_stopped_dependency
 from manager.state.vault import Vault
 from manager.store.base import Change, PutObject, StoreView
 

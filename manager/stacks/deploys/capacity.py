@@ -22,9 +22,9 @@ from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, task_res
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployPlan, DeployPlanStep
-from manager.state.policy import service_policy
-from manager.state.slots import desired_replicas, new_task, should_task_run
-from manager.state.specs import host_mode_ports
+from manager.state.services.policy import service_policy
+from manager.state.tasks.slots import desired_replicas, new_task, should_task_run
+from manager.state.tasks.specs import host_mode_ports
 from manager.store.base import StoreView
 
 

@@ -16,7 +16,7 @@ from manager.stacks.deploys.stale_deploy import identify_revision
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.variables.variable_scope import find_variable_scope, find_variables_record, list_inherited_names
 from manager.stacks.variables.variables import read_stored_variables, read_variable_set
-from manager.state.previews import find_group_of_stack, find_preview, find_preview_group
+from manager.state.previews.previews import find_group_of_stack, find_preview, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import StoreView
 from manager.validation.version_skew import find_outdated_manager

@@ -1,4 +1,4 @@
-"""Starts the progress records of a planned deploy, and closes those that it replaces. manager/state/progress.py advances them."""
+"""Starts the progress records of a planned deploy, and closes those that it replaces. manager/state/stacks/progress.py advances them."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from common.compose.service_names import cluster_service_name
 from common.model import Service, Stack
 from common.model.stack import DEPLOYING, REACHED_STATES, SKIPPED, ServiceProgress
 from manager.stacks.plans.plan import DeployPlanStep
-from manager.state.progress import close_progress, with_progress
 from manager.state.progress_lookup import find_running_revision, is_migration, progress_in_revision
+from manager.state.stacks.progress import close_progress, with_progress
 from manager.store.base import StoreView
 
 

@@ -65,12 +65,12 @@ from manager.stacks.volumes.detached_volumes import (
 from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.stacks.volumes.shared_volumes import check_no_second_data_store, foreign_volume_warnings
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
-from manager.state.dependencies import is_awaited_to_complete
-from manager.state.legacy_progress import convert_legacy_stack
-from manager.state.path_files import with_deployed_files
-from manager.state.previews import find_group_of_stack
-from manager.state.progress import advance_stack
-from manager.state.stable_version import without_fallback
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.services.dependencies import is_awaited_to_complete
+from manager.state.services.stable_version import without_fallback
+from manager.state.stacks.legacy_progress import convert_legacy_stack
+from manager.state.stacks.path_files import with_deployed_files
+from manager.state.stacks.progress import advance_stack
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement_policy import PolicyViolation

@@ -14,7 +14,7 @@ from common.model import Service, ServiceSpec, Stack
 from manager.scheduling.scheduler.volume_topology import two_server_warnings
 from manager.stacks.plans.plan import DeployPlan, format_service_note
 from manager.stacks.revisions import find_stack
-from manager.state.volumes import shared_volume_warnings
+from manager.state.volumes.volumes import shared_volume_warnings
 from manager.store.base import StoreView
 
 

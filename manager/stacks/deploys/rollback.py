@@ -15,10 +15,10 @@ from common.model.stack import REACHED_STATES, STABLE
 from manager.stacks.plans.object_plan import ObjectDeployPlan
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.spec_diff import FieldChange
-from manager.state.dependencies import resolve_dependency
-from manager.state.health import HEALTHY, assess_health
 from manager.state.progress_lookup import is_migration, is_skipped_migration
-from manager.state.slots import without_dependency_wait
+from manager.state.services.dependencies import resolve_dependency
+from manager.state.services.health import HEALTHY, assess_health
+from manager.state.tasks.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 

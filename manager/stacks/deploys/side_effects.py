@@ -14,11 +14,11 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import PlannedMove
-from manager.state.colocation import colocated_volumes
-from manager.state.dependencies import resolve_dependency
 from manager.state.lookup import node_name
-from manager.state.slots import current_generation, is_job, should_task_run
-from manager.state.volumes import find_volume_placement, mounted_volume_names, task_mounts_volume
+from manager.state.services.dependencies import resolve_dependency
+from manager.state.tasks.slots import current_generation, is_job, should_task_run
+from manager.state.volumes.colocation import colocated_volumes
+from manager.state.volumes.volumes import find_volume_placement, mounted_volume_names, task_mounts_volume
 from manager.store.base import StoreView
 
 

@@ -33,9 +33,9 @@ from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_unt
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.state import pull_credentials
-from manager.state.commit_inputs import find_restricting_user, find_unapproved_user
-from manager.state.previews import find_group_of_stack, find_preview_group
+from manager.state.access.commit_inputs import find_restricting_user, find_unapproved_user
+from manager.state.images import pull_credentials
+from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import confine_deploy_user_spec

@@ -12,7 +12,7 @@ from common.model import Revision, Stack
 from common.responses.stacks import HistoryEntryJson, RevisionJson, SourceJson
 from manager.stacks.history.deploy_history import list_deploys
 from manager.stacks.history.revision_changes import describe_revision_changes
-from manager.state.progress import describe_revision
+from manager.state.stacks.progress import describe_revision
 from manager.store.base import StoreView
 
 

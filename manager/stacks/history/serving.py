@@ -15,7 +15,7 @@ from manager.state.progress_lookup import (
     is_migration,
     progress_in_revision,
 )
-from manager.state.slots import should_task_run
+from manager.state.tasks.slots import should_task_run
 from manager.store.base import StoreView
 
 

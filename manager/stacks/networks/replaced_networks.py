@@ -14,8 +14,8 @@ from common.compose.errors import ComposeError
 from common.model import Network, Node, Service, Task
 from common.model.stop_reason import StopReason
 from manager.state.references import ReferenceReason, describe_holder, find_references
-from manager.state.slots import NOT_UNBLOCKED, should_task_run, shut_down_task
-from manager.state.stable_version import without_earlier_versions
+from manager.state.services.stable_version import without_earlier_versions
+from manager.state.tasks.slots import NOT_UNBLOCKED, should_task_run, shut_down_task
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 

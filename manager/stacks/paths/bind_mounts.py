@@ -19,7 +19,7 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.state.lookup import node_name
-from manager.state.slot_pins import current_slot_pins
+from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import StoreView
 
 

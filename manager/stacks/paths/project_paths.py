@@ -35,9 +35,9 @@ from manager.stacks.paths.path_histories import find_path_histories
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.state.path_files import find_current_mount
 from manager.state.progress_lookup import find_running_revision
 from manager.state.references import is_tag_needed
+from manager.state.stacks.path_files import find_current_mount
 from manager.store.base import StoreView
 from manager.store.resource_keys import UNPINNED_TAG_PREFIX
 

@@ -12,8 +12,8 @@ from common.projectfiles.path_history import original_path
 from common.specs.project_mounts import mounted_image
 from common.specs.volume_labels import PLACEMENT_LABELS
 from manager.stacks.plans.spec_diff import FieldChange
-from manager.state import cluster_credentials
-from manager.state.served_routes import served_web_routes
+from manager.state.images import cluster_credentials
+from manager.state.web.served_routes import served_web_routes
 from manager.store.base import StoreView
 
 _WEB_FIELD = "x-shoal.web"

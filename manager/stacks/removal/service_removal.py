@@ -16,7 +16,7 @@ from manager.stacks.volumes.volume_removal import (
     request_volume_removal,
     select_deleted_volumes,
 )
-from manager.state.volumes import mounted_volume_names
+from manager.state.volumes.volumes import mounted_volume_names
 from manager.store.base import Change, StoreView
 
 

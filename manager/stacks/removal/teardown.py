@@ -36,8 +36,8 @@ from manager.stacks.volumes.volume_removal import (
     select_deleted_volumes,
 )
 from manager.state.references import STORED_RESOURCE_TYPES, find_references
-from manager.state.stop_order import mark_stopped_in_order
-from manager.state.volumes import mounted_volume_names
+from manager.state.services.stop_order import mark_stopped_in_order
+from manager.state.volumes.volumes import mounted_volume_names
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 RemoveServices = Callable[[StoreView, Sequence[Service]], list[Change]]

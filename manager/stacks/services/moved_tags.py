@@ -25,7 +25,7 @@ from common.specs.official_images import is_official_image
 from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
-from manager.state.data_images import find_previous_images, has_service_data
+from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
 
 

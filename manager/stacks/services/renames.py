@@ -17,13 +17,13 @@ from common.model import ContainerSpec, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.web.service_routes import explicit_web_routes
-from manager.state import pull_credentials
-from manager.state.dependencies import is_awaited_to_complete
-from manager.state.policy import service_policy
-from manager.state.slot_pins import current_slot_pins
-from manager.state.slots import is_job
-from manager.state.stable_version import describe_working_version, with_inherited_fallback
+from manager.state.images import pull_credentials
+from manager.state.services.dependencies import is_awaited_to_complete
+from manager.state.services.policy import service_policy
+from manager.state.services.stable_version import describe_working_version, with_inherited_fallback
+from manager.state.tasks.slots import is_job
 from manager.state.vault import Vault
+from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import claimed_ports, port_key
 from manager.validation.service import is_same_service_mode

@@ -11,9 +11,9 @@ from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.restart_backoff import is_task_start_held
 from manager.loops.stopped import disregard_finished_task
-from manager.state.dependencies import is_replacing_tasks
-from manager.state.released_ports import has_released_ports
-from manager.state.slots import (
+from manager.state.networks.released_ports import has_released_ports
+from manager.state.services.dependencies import is_replacing_tasks
+from manager.state.tasks.slots import (
     NOT_UNBLOCKED,
     IdGenerator,
     awaits_dependencies,
@@ -25,7 +25,7 @@ from manager.state.slots import (
     new_task,
     should_task_run,
 )
-from manager.state.task_counts import keeps_completing, keeps_failing, tasks_in_phase
+from manager.state.tasks.task_counts import keeps_completing, keeps_failing, tasks_in_phase
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import advance_job_iteration
 from manager.validation.references import check_published_ports

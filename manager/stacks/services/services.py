@@ -39,14 +39,15 @@ from manager.stacks.services.rerun import (
     retry_with_new_credentials,
     start_service,
 )
-from manager.state import pull_credentials
-from manager.state.canary import awaits_approval, is_update_paused
+from manager.state.images import pull_credentials
 from manager.state.lookup import node_name
-from manager.state.policy import active_update_policy, has_inferred_order, with_policy
-from manager.state.problems import find_restore_error
 from manager.state.scoped_view import caller_owns_name, view_for_caller
-from manager.state.slots import IdGenerator, is_job, should_task_run
-from manager.state.specs import (
+from manager.state.services.policy import active_update_policy, has_inferred_order, with_policy
+from manager.state.services.update_order import expected_update_order
+from manager.state.status.problems import find_restore_error
+from manager.state.tasks.canary import awaits_approval, is_update_paused
+from manager.state.tasks.slots import IdGenerator, is_job, should_task_run
+from manager.state.tasks.specs import (
     changes_target_port,
     host_mode_ports,
     is_replaced_version,
@@ -56,7 +57,6 @@ from manager.state.specs import (
     uses_ingress,
     without_placement,
 )
-from manager.state.update_order import expected_update_order
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update

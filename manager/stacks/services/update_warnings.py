@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.model import Service, Task
 from common.model.service_policy import START_FIRST
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.state.policy import choose_update_order, find_overlap_obstacle, has_inferred_order, resolve_policy
+from manager.state.services.policy import choose_update_order, find_overlap_obstacle, has_inferred_order, resolve_policy
 from manager.store.base import StoreView
 
 

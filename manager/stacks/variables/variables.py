@@ -38,7 +38,7 @@ from manager.stacks.revisions import find_stack
 from manager.stacks.variables.variable_references import check_expressions_size, without_variables
 from manager.stacks.variables.variable_scope import find_scope_to_record
 from manager.stacks.variables.variable_set import VariableSet, expand_values
-from manager.state.previews import find_group_of_stack, find_preview_group
+from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support, find_outdated_manager

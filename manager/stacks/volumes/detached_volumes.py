@@ -16,10 +16,16 @@ from common.volume_inheritance import can_inherit
 from manager.stacks.plans.plan import format_service_note
 from manager.stacks.services.renames import stack_services_by_id
 from manager.state.lookup import node_name
-from manager.state.slot_pins import current_volumes, find_mount, find_stored_pin, has_task_started, with_declaring_image
-from manager.state.slots import is_job, should_task_run
-from manager.state.specs import is_replaced_version
-from manager.state.update_order import starts_replacement_first
+from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.slots import is_job, should_task_run
+from manager.state.tasks.specs import is_replaced_version
+from manager.state.volumes.slot_pins import (
+    current_volumes,
+    find_mount,
+    find_stored_pin,
+    has_task_started,
+    with_declaring_image,
+)
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_NOTES_PER_SERVICE = 10

@@ -24,9 +24,9 @@ from manager.scheduling.scheduler.failover_ties import declares_failover, find_l
 from manager.scheduling.scheduler.filters import ConstraintFilter
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.stacks.volumes.failover_fix import FailoverFix
-from manager.state.slot_pins import has_pinned_ports, is_pinnable, node_local_ports, written_local_paths
-from manager.state.specs import task_spec
-from manager.state.volumes import pinned_volume_sources
+from manager.state.tasks.specs import task_spec
+from manager.state.volumes.slot_pins import has_pinned_ports, is_pinnable, node_local_ports, written_local_paths
+from manager.state.volumes.volumes import pinned_volume_sources
 from manager.store.base import StoreView
 
 

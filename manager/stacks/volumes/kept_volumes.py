@@ -21,7 +21,7 @@ from manager.stacks.volumes.volume_removal import (
 )
 from manager.state.lookup import node_name, summarize_names
 from manager.state.references import describe_holder
-from manager.state.volumes import find_volume_placement, mounted_volume_names
+from manager.state.volumes.volumes import find_volume_placement, mounted_volume_names
 from manager.store.base import StoreView
 
 

@@ -20,11 +20,11 @@ from common.specs.bind_mounts import mount_host_path, normalize_host_path, paths
 from common.specs.volume_placement import has_volume_affinity, is_global, is_shared_storage
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.plan import DeployRejected
-from manager.state.group_locations import find_task_nodes
 from manager.state.lookup import redact_if_hidden, stack_name_of
-from manager.state.slot_pins import without_shared_paths
-from manager.state.software import is_data_store
-from manager.state.volumes import pinned_volume_sources
+from manager.state.services.software import is_data_store
+from manager.state.volumes.group_locations import find_task_nodes
+from manager.state.volumes.slot_pins import without_shared_paths
+from manager.state.volumes.volumes import pinned_volume_sources
 from manager.store.base import StoreView
 from manager.store.indices import TEMPLATE_KEY
 

@@ -11,11 +11,11 @@ from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
 from manager.stacks.plans.volumes import stack_volume_names
 from manager.stacks.revisions import find_stack
-from manager.state.previews import find_group_of_stack
+from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
-from manager.state.slots import EXITED_STATES
-from manager.state.specs import task_spec
-from manager.state.volumes import volumes_for_mount_source
+from manager.state.tasks.slots import EXITED_STATES
+from manager.state.tasks.specs import task_spec
+from manager.state.volumes.volumes import volumes_for_mount_source
 from manager.store.base import Change, PutObject, StoreView
 
 

@@ -15,15 +15,20 @@ from common.model import Cluster, Service, Task, Volume
 from common.model.volume_restore import RESTORE_FAILED, RESTORED, VolumeRestore
 from common.one_off import ONE_OFF_LABEL
 from manager.stacks.services.rerun import start_service
-from manager.state.dependencies import resolve_dependency
-from manager.state.health import FAILED, assess_health
 from manager.state.operation_records import drop_oldest_finished
 from manager.state.progress_lookup import is_skipped_migration
 from manager.state.references import ReferenceReason, find_references, referencing_services
-from manager.state.slots import is_task_stopped
-from manager.state.stop_order import is_stopping, mark_stopped_in_order
-from manager.state.volume_restores import active_restores
-from manager.state.volumes import describe_nodes, find_volume_placement, is_primary_available, task_mounts_volume
+from manager.state.services.dependencies import resolve_dependency
+from manager.state.services.health import FAILED, assess_health
+from manager.state.services.stop_order import is_stopping, mark_stopped_in_order
+from manager.state.tasks.slots import is_task_stopped
+from manager.state.volumes.volume_restores import active_restores
+from manager.state.volumes.volumes import (
+    describe_nodes,
+    find_volume_placement,
+    is_primary_available,
+    task_mounts_volume,
+)
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.slot_pins import check_host_paths_located
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from common.model import Node, ServiceSpec
 from common.model.shared import Mount
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.slot_pins import is_pinnable, written_local_paths
+from manager.state.volumes.slot_pins import is_pinnable, written_local_paths
 from manager.store.base import StoreView
 
 

@@ -35,12 +35,12 @@ from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.removal.teardown import plan_stack_removal
 from manager.stacks.revisions import deployment_from_revision, find_stack, get_stack_revision
-from manager.state.node_data import record_node_losses
 from manager.state.references import find_references
-from manager.state.specs import task_spec
+from manager.state.removal.node_data import record_node_losses
+from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
-from manager.state.volume_losses import acknowledge_volume_losses
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.volume_losses import acknowledge_volume_losses
+from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.store.store import StoreStateMachine
 from tests.harness.storage import erase_lineages

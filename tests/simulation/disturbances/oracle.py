@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
 from common.model import Node, Task, VolumePlacement
-from manager.state.slots import should_task_run
+from manager.state.tasks.slots import should_task_run
 from manager.store.base import ObjectChange
 from manager.store.store import StoreStateMachine
 from manager.store.view import LiveStoreView

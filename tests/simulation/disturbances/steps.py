@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from common.disk_settings import parse_disk_amount
 from common.model import Node, Service, Task, TaskState
 from common.settings import DaemonSettings
-from manager.state.slots import should_task_run
+from manager.state.tasks.slots import should_task_run
 from tests.harness.stop_exceptions import (
     DEAD_HOST_GRACE_PERIOD,
     FAILOVER_AFTER,

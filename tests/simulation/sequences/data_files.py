@@ -8,7 +8,7 @@ from common.model import Node, Service, Task
 from common.model.slot_pin import AnonymousVolume
 from common.project_paths import path_below
 from common.volume_inheritance import can_inherit
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 from manager.store.base import PutObject
 from tests.simulation.sequences.data_project import DATA_STACK, IMAGE_VOLUME, VOLUME_IMAGE
 from tests.simulation.sequences.invariants import require

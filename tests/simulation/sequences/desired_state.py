@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from common.model import Preview, Service, Stack, StackVariables
 from common.one_off import ONE_OFF_LABEL
 from manager.state.lookup import stack_name_of
-from manager.state.maintenance import apply_maintenance
-from manager.state.volume_restores import active_restores
+from manager.state.volumes.volume_restores import active_restores
+from manager.state.web.maintenance import apply_maintenance
 from manager.store.base import StoreView
 from tests.simulation.sequences.project import DIRECT_UPDATE, parse_environment
 

@@ -17,7 +17,7 @@ from common.model.compose_import import (
 )
 from common.protocol.compose_import_api import ADVANCE_IMPORT_PATH, ImportReport
 from manager.stacks.compose_import.transitions import advance_import, needs_node
-from manager.state.compose_imports import active_imports
+from manager.state.stacks.compose_imports import active_imports
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import REPOSITORY, Project
 from tests.simulation.sequences.world import RowVolume, World

@@ -1,6 +1,6 @@
 """Checks that an import from Docker Compose ends with one working copy of the project. It requires virtual time."""
 
-from manager.state.volumes import find_volume_placement
+from manager.state.volumes.volumes import find_volume_placement
 from tests.simulation.sequences.checks import CLUSTER
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.target import COMMAND_TIMEOUT, Disturbance

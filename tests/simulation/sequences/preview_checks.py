@@ -23,7 +23,7 @@ from common.model import (
     TaskSpec,
     VolumePlacement,
 )
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 from manager.store.base import KINDS, CommitEvent, ObjectChange, StoredObject
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.preview_project import DOMAIN, GROUP, LISTABLE, NUMBERS, Group, preview_in, preview_name

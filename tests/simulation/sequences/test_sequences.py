@@ -8,7 +8,8 @@ from manager.loops import updater
 from manager.stacks.deploys import partial_deploy, planner
 from manager.stacks.gitops import builds
 from manager.stacks.volumes import volume_restore
-from manager.state import dependencies, path_files
+from manager.state.services import dependencies
+from manager.state.stacks import path_files
 from manager.store.base import PutObject
 from tests.simulation import volumes
 from tests.simulation.sequences.generate import generate_steps
@@ -266,7 +267,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "VIP holds nothing": (
         "clients-wait",
         "site behind a proxy",
-        ("manager.state.holds.is_in_update_gap", lambda *_: False),
+        ("manager.state.services.holds.is_in_update_gap", lambda *_: False),
     ),
     "failed update restores a revoked value": (
         "rollback-keeps-rotation",
@@ -351,17 +352,17 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "slow task is killed": (
         "good-up-succeeds",
         "slow release",
-        ("manager.state.task_condition.slow_start_deadline", lambda *_: None),
+        ("manager.state.services.task_condition.slow_start_deadline", lambda *_: None),
     ),
     "slow stable version counts as unhealthy": (
         "site-stays-up",
         "bad release while a slow site restarts",
-        ("manager.state.stable_version.slow_start_deadline", lambda *_: None),
+        ("manager.state.services.stable_version.slow_start_deadline", lambda *_: None),
     ),
     "unreported volume counts as missing": (
         "data-is-kept",
         "power cut before a new volume is reported",
-        ("manager.state.volumes._may_have_unreported_data", lambda *_: False),
+        ("manager.state.volumes.volumes._may_have_unreported_data", lambda *_: False),
     ),
     "stable version waits for a failed migration": (
         "site-stays-up",
@@ -371,7 +372,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "stop without a reason": (
         "stop-has-reason",
         "restore",
-        ("manager.state.slots._stop_task", lambda task, state, _: PutObject(replace(task, desired_state=state))),
+        ("manager.state.tasks.slots._stop_task", lambda task, state, _: PutObject(replace(task, desired_state=state))),
     ),
     "restore leaves the database running": (
         "one-writer",

@@ -31,11 +31,12 @@ from manager.loops.workqueue import ControlLoopError
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations
 from manager.stacks.rollbacks.rotated_service import keep_rotated_values
 from manager.stacks.volumes.volume_restore import find_restore_blockers, finish_restore
-from manager.state import holds, path_files
-from manager.state.slots import should_task_run
-from manager.state.specs import task_spec
+from manager.state.services import holds
+from manager.state.stacks import path_files
+from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
-from manager.state.volume_restores import active_restores
+from manager.state.volumes.volume_restores import active_restores
 from manager.store.base import CommitEvent, DeleteObject, PutObject
 from tests.harness.store_invariants import find_transition_violations
 from tests.simulation.cluster import Simulation

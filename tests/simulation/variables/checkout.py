@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import patch
 
 from common.model import Service, Task
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 from tests.simulation.sequences.project import Container
 from tests.simulation.sequences.virtual import VirtualCluster
 from tests.simulation.sequences.world import World

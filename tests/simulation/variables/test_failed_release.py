@@ -6,7 +6,7 @@ import pytest
 
 from common.model import Task, TaskState
 from common.reasons import Reason
-from manager.state.specs import task_spec
+from manager.state.tasks.specs import task_spec
 from tests.simulation.variables.checkout import AnyProjectWorld, Checkout
 from tests.simulation.worker import Behavior, Fault
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from manager.state import software
+from manager.state.services import software
 
 PAGE = Path(__file__).parents[3] / "docs/reference/updates.md"
 LISTS = {

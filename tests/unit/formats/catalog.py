@@ -83,9 +83,9 @@ import manager.recovery.migration.endpoints
 import manager.recovery.migration.store_location
 import manager.scheduling.scheduler.usage
 import manager.stacks.plans.plan
-import manager.state.audit
-import manager.state.cluster_credentials
-import manager.state.task_counts
+import manager.state.access.audit
+import manager.state.images.cluster_credentials
+import manager.state.tasks.task_counts
 import manager.store.audit_trail
 import manager.store.base
 import manager.store.codec
@@ -269,11 +269,11 @@ SHARED: dict[str, Any] = {
 LOG: dict[str, Any] = {
     "log entry": manager.store.codec._Entry,
     "log snapshot": manager.store.codec._Snapshot,
-    "audit record": manager.state.audit.AuditRecord,
+    "audit record": manager.state.access.audit.AuditRecord,
     "audit record prefix": manager.store.audit_trail._CallerKey,
     "sealed ACME order": manager.controllers.certificates.issuing.PendingAcmeOrder,
     "sealed notification target": manager.controllers.notifications.destination.NotificationDestination,
-    "sealed registry login": manager.state.cluster_credentials.RegistryLogin,
+    "sealed registry login": manager.state.images.cluster_credentials.RegistryLogin,
     "Raft WAL record": manager.store.raft.wal.WalRecord,
     "Raft entry": manager.store.raft.core.types.RaftEntry,
     "Raft snapshot": manager.store.raft.core.types.RaftSnapshot,
@@ -560,7 +560,7 @@ INTERNAL: tuple[type, ...] = (
     manager.store.raft.peers.peers.RaftTransportStats,
     manager.scheduling.scheduler.usage.NodeLoad,
     manager.dispatcher.p2p.index.BlobSourceChoice,
-    manager.state.task_counts.TaskCounts,
+    manager.state.tasks.task_counts.TaskCounts,
     manager.store.base.PutObject,
     manager.store.base.DeleteObject,
     manager.store.base.ObjectChange,

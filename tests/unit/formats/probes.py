@@ -28,7 +28,8 @@ from common.template.functions import DOCKER_FUNCTIONS
 from manager.api import events, watch
 from manager.metrics import MetricsEndpoint
 from manager.stacks.removal import teardown
-from manager.state import audit, lookup
+from manager.state import lookup
+from manager.state.access import audit
 from manager.store import codec
 from manager.store.base import CommitEvent, DeleteObject, ObjectChange, PutObject
 from manager.store.etcd.keys import EtcdKeyLayout, etcd_part_key

@@ -22,7 +22,7 @@ from common.responses.project_files import FileCheckJson
 from common.responses.status import RestartsJson
 from manager.api.users import IssuedCredential
 from manager.stacks.plans.plan import DeployPlan
-from manager.state.recent_restarts import RecentRestarts
+from manager.state.status.recent_restarts import RecentRestarts
 from worker.api.backup_targets import BackupTargetCreatedResponse, BackupTargetSummary
 from worker.storage.backups.snapshots import BackupSnapshot
 

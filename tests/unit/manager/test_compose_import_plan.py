@@ -27,9 +27,9 @@ from manager.stacks.compose_import.transitions import abandon_import, advance_im
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.removal.teardown import plan_stack_removal
-from manager.state.compose_imports import active_imports, store_import
-from manager.state.slot_pins import new_slot_pin, pin_id
+from manager.state.stacks.compose_imports import active_imports, store_import
 from manager.state.vault import Vault
+from manager.state.volumes.slot_pins import new_slot_pin, pin_id
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.operations import check_operations_undisturbed
 from tests.simulation.cluster import Simulation

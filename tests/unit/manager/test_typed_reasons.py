@@ -15,9 +15,9 @@ from common.reasons import ERROR_CODE_HEADER, ErrorCode, Reason
 from manager.stacks.compose_import.transitions import advance_import
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
-from manager.state.compose_imports import active_imports, store_import
-from manager.state.health import assess_health
-from manager.state.task_condition import TaskCondition, classify_task
+from manager.state.services.health import assess_health
+from manager.state.services.task_condition import TaskCondition, classify_task
+from manager.state.stacks.compose_imports import active_imports, store_import
 from manager.state.vault import Vault
 from tests.simulation.cluster import Simulation
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec

@@ -6,7 +6,7 @@ import pytest
 
 from common.model import Node, VolumePlacement, VolumePlacementSpec, VolumeState
 from manager.findings.volumes import loss_findings
-from manager.state.volume_losses import record_volume_loss
+from manager.state.volumes.volume_losses import record_volume_loss
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

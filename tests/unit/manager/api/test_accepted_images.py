@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from common.model import Service, Task
 from common.protocol.registry_api import FIND_ACCEPTED_IMAGE, PUT_ACCEPTED_IMAGE
-from manager.state.slots import new_task
+from manager.state.tasks.slots import new_task
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 

@@ -10,7 +10,7 @@ from common.model import Service, Task, TaskState, TaskStatus
 from manager.api.events import events_for_store_change
 from manager.api.summaries import summarize_service
 from manager.controllers.notifications.alert_rules import alert_resolution_message
-from manager.state.canary import promote_canary
+from manager.state.tasks.canary import promote_canary
 from manager.store.base import ObjectChange, PutObject
 from tests.harness.api_requests import create_and_settle, current_service_version, make_service_spec
 from tests.harness.findings import list_alerts

@@ -7,7 +7,7 @@ import pytest
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.compose.runtime_policy import RETAINING_SWARM_POLICY, SWARM_POLICY, labels_for_older_worker, runtime_policy
 from common.model import Service, Task
-from manager.state.update_order import starts_replacement_first
+from manager.state.services.update_order import starts_replacement_first
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.deploys import SHOP, deploy, project, service, start_tasks, workers
 

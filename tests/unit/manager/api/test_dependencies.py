@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.api.parse import convert_json_object
 from common.model import Node, NodeStatus, Service, ServiceSpec
-from manager.state.health import describe_service_wait
+from manager.state.services.health import describe_service_wait
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 

@@ -10,7 +10,7 @@ from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import Node
 from common.model.service import Limit
-from manager.state.volumes import desired_placement_spec
+from manager.state.volumes.volumes import desired_placement_spec
 from manager.store.base import PutObject
 from tests.harness.api_requests import Json, deploy_request, deploy_stack, forwarded_headers, make_service_spec, project
 from tests.harness.preview_admission import HOST, PREVIEW, PREVIEW_PATH, TOKEN, change_group, find_service, set_up_shop

@@ -8,7 +8,7 @@ from common.compose.names import STACK_LABEL
 from common.model import ContainerSpec, Service, ServiceSpec, Stack, TaskSpec, User
 from common.model.shared import Mount, Platform
 from common.model.user import UserSpec
-from manager.state.foreign_images import find_foreign_images
+from manager.state.images.foreign_images import find_foreign_images
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api

@@ -10,7 +10,7 @@ from common.model import Task, TaskState, TaskStatus
 from common.reasons import Reason
 from manager.api.status import PATH
 from manager.api.summaries import summarize_service
-from manager.state.health import HEALTHY
+from manager.state.services.health import HEALTHY
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import Api

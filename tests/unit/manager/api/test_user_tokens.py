@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 from common.model import Credential, Token, User, UserSpec
 from common.model.user import DASHBOARD
-from manager.state.user_credentials import (
+from manager.state.access.user_credentials import (
     MAX_TOKENS,
     SESSION_LIFETIME,
     new_dashboard_token,

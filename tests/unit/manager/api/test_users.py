@@ -13,7 +13,7 @@ from common.protocol import users_api
 from manager.api.routes import routes
 from manager.api.server import create_local_app
 from manager.api.users import PATH
-from manager.state.user_credentials import iter_credentials
+from manager.state.access.user_credentials import iter_credentials
 from tests.harness.manager import CLUSTER, Manager, manager
 from tests.unit.manager.api.api import Api
 

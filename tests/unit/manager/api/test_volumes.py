@@ -25,7 +25,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api.events import events_for_store_change
 from manager.api.volumes import PATH
 from manager.findings.volumes import volume_findings
-from manager.state.volumes import desired_placement_spec
+from manager.state.volumes.volumes import desired_placement_spec
 from manager.store.base import ObjectChange, PutObject, StoreView
 from tests.harness.api_requests import forwarded_headers, make_service_spec
 from tests.unit.manager.api.api import NODE, Api

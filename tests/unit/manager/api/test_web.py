@@ -29,7 +29,7 @@ from manager.dispatcher.dispatcher import Dispatcher
 from manager.findings.finder import create_finder
 from manager.findings.finding import Kind
 from manager.findings.web_details import inspect_custom_certificate
-from manager.state.web_certificates import get_web_config
+from manager.state.web.web_certificates import get_web_config
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project
 from tests.harness.certificates import CertificateAuthority

@@ -36,8 +36,9 @@ from manager.loops.base import Requeue
 from manager.loops.key_rotation import BATCH_SIZE, KeyRotationLoop
 from manager.recovery.backup.restoring import build_restored_state, capture_backup
 from manager.stacks.variables.variables import read_stored_variables, store_variables
-from manager.state import pull_credentials, revision_contents
-from manager.state.backup_targets import seal_backup_target, unseal_backup_target
+from manager.state.backups.backup_targets import seal_backup_target, unseal_backup_target
+from manager.state.images import pull_credentials
+from manager.state.stacks import revision_contents
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from tests.harness.manager import MANAGER_ID, Manager, manager

@@ -13,7 +13,7 @@ from manager.dispatcher.volume_states import (
     volume_placement_changes,
 )
 from manager.findings.volumes import loss_findings
-from manager.state.volume_losses import acknowledge_volume_losses, find_abandoned_data
+from manager.state.volumes.volume_losses import acknowledge_volume_losses, find_abandoned_data
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store

@@ -46,7 +46,7 @@ from manager.findings.overdue import cluster_backup_findings
 from manager.recovery.backup.inventory import list_backup_inventory, needed_blob_sizes
 from manager.recovery.backup.restoring import build_restored_state, capture_backup, load_backup_state
 from manager.recovery.backup.schedule import describe_cluster_backup_problem, next_cluster_backup_time
-from manager.state.backup_targets import seal_backup_target, unseal_backup_target
+from manager.state.backups.backup_targets import seal_backup_target, unseal_backup_target
 from manager.store.base import StoredObject, StoreView
 from manager.store.view import LiveStoreView
 from tests.harness.controllers import SteppedController

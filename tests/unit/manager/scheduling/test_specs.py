@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from common.model import ContainerSpec, EndpointSpec, PortConfig, Service, ServiceSpec, TaskSpec, Version
 from common.model.service import SecretReference
-from manager.state.specs import apply_service_spec, prune_past_task_templates, task_template_at_version
+from manager.state.tasks.specs import apply_service_spec, prune_past_task_templates, task_template_at_version
 
 
 def spec(image: str, *host_ports: int, **labels: str) -> ServiceSpec:

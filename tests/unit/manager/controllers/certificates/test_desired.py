@@ -19,7 +19,7 @@ from common.model.web import LETS_ENCRYPT
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
 from manager.state.bootstrap import bootstrap_changes
-from manager.state.web_certificates import find_serving_certificate, names_in_use
+from manager.state.web.web_certificates import find_serving_certificate, names_in_use
 from manager.store.base import Change, DeleteObject, PutObject
 from manager.store.store import StateStore
 from tests.unit.manager.controllers.certificates.desired_state import (

@@ -22,7 +22,7 @@ from common.model import (
 from manager.controllers.certificates import desired, issuing
 from manager.controllers.certificates.controller import CertificateIssuer, PreviewCertificateIssuer
 from manager.findings.route_problems import find_acme_problems
-from manager.state.certificate_budget import MAX_PREVIEW_ORDERS, WEEK, find_budget_wait
+from manager.state.web.certificate_budget import MAX_PREVIEW_ORDERS, WEEK, find_budget_wait
 from manager.store.base import DeleteObject, PutObject
 from manager.store.store import StateStore
 from tests.unit.manager.controllers.certificates.desired_state import (

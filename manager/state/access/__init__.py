@@ -1,0 +1,1 @@
+"""Manages users' credentials, and records what users change."""

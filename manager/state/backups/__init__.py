@@ -1,0 +1,1 @@
+"""Looks up backup targets and the nodes that hold their repositories."""

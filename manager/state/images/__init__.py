@@ -1,0 +1,1 @@
+"""Decides which images nodes need, and with which credentials they pull them."""

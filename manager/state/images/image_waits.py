@@ -1,0 +1,75 @@
+"""Reports what a drain waits for while other nodes pull the images of its tasks (`Task.image_wait`).
+
+manager/loops/drain_images.py chooses these nodes. They receive a standby task for the service (manager/state/images/standby.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from common.model import Node, Service, Task
+from common.model.task import ImageWait
+from manager.state.images.standby import lacks_standby_image
+from manager.state.lookup import node_name, summarize_names
+from manager.state.tasks.slots import should_task_run
+from manager.store.base import StoreView
+from manager.store.indices import slot_key
+
+
+class ImageWaitStatus(NamedTuple):
+    """Describes a wait. `text` completes "waiting for". `has_failed` means that the last pull failed on every node."""
+
+    text: str
+    has_failed: bool
+
+
+def awaited_node_ids(task: Task | None) -> tuple[str, ...]:
+    """Return the IDs of the nodes that have to pull the image for the task's successor."""
+    if task is None or task.image_wait is None or not should_task_run(task):
+        return ()
+    return task.image_wait.node_ids
+
+
+def find_tasks_awaiting_node(view: StoreView, node_id: str) -> Iterator[Task]:
+    """Yield the tasks whose image the node has to pull, oldest first."""
+    return filter(should_task_run, view.find(Task, "image_wait", node_id))
+
+
+def has_awaited_image(node: Node, service_id: str, wait: ImageWait) -> bool:
+    """Return whether the node has confirmed the image. One that cannot do so only has to report no pull and no error."""
+    confirmed = node.description.standby_versions
+    if confirmed is None:
+        return not lacks_standby_image(node, service_id)
+    return confirmed.get(service_id) == wait.spec_version.index
+
+
+def find_drain_target(view: StoreView, task: Task) -> str:
+    """Return the ID of the node that the task's predecessor has waited for, or "". A retry after a failure may go anywhere."""
+    if task.consecutive_restarts or not view.size(Node, "availability", "drain"):
+        return ""
+    started = [other for other in view.find(Task, "slot", slot_key(task)) if other.status.up_since]
+    wait = started[-1].image_wait if started else None
+    return wait.node_ids[0] if wait and len(wait.node_ids) == 1 else ""
+
+
+def find_image_wait_status(view: StoreView, task: Task) -> ImageWaitStatus | None:
+    """Return None unless the task stays on its drained node because of its image."""
+    wait = task.image_wait
+    nodes = [node for id in awaited_node_ids(task) if (node := view.get(Node, id))]
+    if wait is None or not nodes or any(has_awaited_image(node, task.service_id, wait) for node in nodes):
+        return None
+
+    pulling = [node_name(node) for node in nodes if task.service_id not in node.description.standby_errors]
+    if pulling:
+        return ImageWaitStatus(f"node {summarize_names(pulling)} to pull the image", has_failed=False)
+    error = nodes[0].description.standby_errors[task.service_id]
+    return ImageWaitStatus(f"node {node_name(nodes[0])} to pull the image: {error}", has_failed=True)
+
+
+def describe_image_wait_remedy(service: Service) -> str:
+    name = service.spec.name
+    return (
+        f"make the image available to that node, which keeps retrying, or update service {name} to an image that it can pull; "
+        "the drain also continues if you stop the service"
+    )

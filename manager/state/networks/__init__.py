@@ -1,0 +1,1 @@
+"""Applies network defaults, and detects port conflicts."""

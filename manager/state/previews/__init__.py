@@ -1,0 +1,1 @@
+"""Looks up previews, their groups and their routes."""

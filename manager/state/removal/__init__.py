@@ -1,0 +1,1 @@
+"""Finds what the removal of a node or a preview affects."""

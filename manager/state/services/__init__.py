@@ -1,0 +1,1 @@
+"""Evaluates a service's health, dependencies and update policy."""

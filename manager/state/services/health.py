@@ -1,0 +1,425 @@
+"""Computes the health of a service's tasks. The API, the metrics and the verdict (manager/findings/verdict.py) use this one result."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from common.compose.runtime_policy import runtime_policy
+from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
+from common.model.service import Dependency
+from common.reasons import PORT_WAITS, Reason
+from common.text.update_failure import summarize_update_failure
+from manager.state.networks.port_conflicts import check_port_reachability
+from manager.state.services.boot_order import find_booting_dependency
+from manager.state.services.dependencies import (
+    find_dependency_cycle,
+    first_unmet_dependency,
+    has_failed_condition,
+    has_service_started,
+    is_awaited_to_complete,
+    is_rollout_settled,
+    resolve_dependency,
+)
+from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
+from manager.state.services.stop_order import describe_stop_wait
+from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
+from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
+from manager.state.tasks.runs import active_job_runs, last_run_error
+from manager.state.tasks.slots import (
+    FAILURE_STATES,
+    awaits_dependencies,
+    is_job,
+    is_task_stopped,
+    should_task_run,
+    total_completions,
+)
+from manager.state.tasks.task_counts import (
+    FAILING_THRESHOLD,
+    TaskCounts,
+    count_service_tasks,
+    keeps_completing,
+    keeps_failing,
+    permanently_finished_tasks,
+    tasks_in_phase,
+)
+from manager.store.base import StoreView
+
+HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
+STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
+TASK_CREATION_TIME = timedelta(seconds=10)  # after this time, a global service without tasks has no eligible node
+_AWAITING_APPROVAL = "awaiting approval"  # reported as CONVERGING, with `ServiceHealth.awaits_approval`
+_KEEPS_COMPLETING = "its command keeps exiting with 0, and is restarted with a growing delay"
+_DEPENDENCY_FAILED = "dependency failed"  # reported as DEGRADED, with `ServiceHealth.dependency_failed`
+_DEPENDENCY_STOPPED = "dependency stopped"  # reported as DEGRADED, with `ServiceHealth.dependency_stopped`
+_NO_ELIGIBLE_NODE = "no available node satisfies its placement constraints"
+UNKNOWN_REASON = "unknown error"
+_MAX_CHAIN_LENGTH = 20  # the longest dependency chain to follow
+
+_CONDITION_PHRASES = {"started": "to start", "healthy": "to be healthy", "completed": "to complete"}
+_PROGRESS_MESSAGES = {TaskState.PENDING: "waiting to be scheduled", TaskState.PREPARING: "pulling image"}
+
+
+class ServiceHealth(msgspec.Struct, frozen=True, gc=False):
+    """Summarizes a service's health. The counts come from `TaskCounts`, and `started` is the `depends_on` condition.
+
+    `state` is "well" (matches its spec), "changing" (converging), "troubled" (blocked), "failing" (failing repeatedly, but still
+    retried) or "failed" (needs intervention).
+
+    `reason` is the error or what the service is waiting for. A healthy service can have a reason too: a port conflict on some nodes,
+    an update that awaits approval or a failed last run. `cause` is its code (common/reasons.py), if a task is responsible.
+
+    `awaits_approval` means that the service cannot converge until a user approves the canary of one of its dependencies.
+    `dependency_failed` means that it waits, possibly through other services, for a condition that a dependency has failed.
+    `dependency_stopped` means that it waits for a service that a user has stopped.
+    """
+
+    state: str
+    reason: str = msgspec.field(name="why")
+    desired: int = msgspec.field(name="wanted")
+    running: int
+    ready: int
+    done: int
+    started: bool = False
+    outdated: int = 0
+    awaits_approval: bool = msgspec.field(name="unapproved", default=False)
+    dependency_failed: bool = False
+    dependency_stopped: bool = False
+    cause: str = ""
+
+    @property
+    def serving(self) -> int:
+        """The number of healthy tasks, of any version."""
+        return self.ready - self.done + self.outdated
+
+
+class Assessment(NamedTuple):
+    state: str
+    reason: str = ""
+    cause: str = ""
+
+
+def assess_health(view: StoreView, service: Service) -> ServiceHealth:
+    counts, update = count_service_tasks(view, service), service.update_status
+    is_unreachable = False  # no node could bind a published port
+    if service.stopped:
+        state, reason, cause = _assess_stopped_service(view, service)
+    elif service.spec.schedule:
+        state, reason, cause = _assess_scheduled_job(view, service)
+    elif update and is_update_paused(service) and not awaits_approval(service):
+        state, reason, cause = _assess_paused_update(update)
+    else:
+        state, reason, cause = _assess_active_service(view, service, counts)
+        if state in (HEALTHY, CONVERGING) and service.endpoint.ports:
+            conflict, is_unreachable = check_port_reachability(view, service)
+            if is_unreachable or state == HEALTHY:
+                reason = conflict or reason
+            if is_unreachable:
+                state = FAILING
+    health = ServiceHealth(
+        state,
+        reason,
+        counts.desired,
+        counts.running,
+        counts.ready,
+        counts.done,
+        has_service_started(view, service) and not is_unreachable,
+        counts.outdated,
+        cause=cause,
+    )
+    if state == _DEPENDENCY_STOPPED:
+        return replace(health, state=DEGRADED, dependency_stopped=True)
+    if state == _DEPENDENCY_FAILED:
+        return replace(health, state=DEGRADED, dependency_failed=True)
+    return replace(health, state=CONVERGING, awaits_approval=True) if state == _AWAITING_APPROVAL else health
+
+
+def _assess_active_service(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
+    return (
+        _assess_dependencies(view, service)
+        or _assess_disruption(view, service)
+        or _assess_node_wait(view, service)
+        or _assess_boot_wait(view, service)
+        or _assess_task_errors(view, service)
+        or _assess_progress(view, service, counts)
+    )
+
+
+def _assess_paused_update(update: UpdateStatus) -> Assessment:
+    return Assessment(FAILED, summarize_update_failure(update.message), update.reason.code)
+
+
+def _assess_stopped_service(view: StoreView, service: Service) -> Assessment:
+    if not all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id)):
+        return Assessment(CONVERGING, describe_stop_wait(view, service))
+    if service.resumes_after_restore:
+        return Assessment(CONVERGING, "waiting for its volume to be restored")
+    return Assessment(HEALTHY)
+
+
+def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
+    """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
+    runs = active_job_runs(service)
+    result = None
+    if runs:
+        result = (
+            _assess_dependencies(view, service)
+            or _assess_node_wait(view, service)
+            or _assess_task_errors(view, service)
+        )
+
+    is_overdue = runs and view.now - (runs[-1].started_at or EPOCH) >= TASK_CREATION_TIME
+    if (
+        not result
+        and is_overdue
+        and not count_service_tasks(view, service).desired
+        and total_completions(service.spec.mode) is None
+    ):
+        return Assessment(DEGRADED, _NO_ELIGIBLE_NODE)
+    return result if result and result.state != CONVERGING else Assessment(HEALTHY, last_run_error(service))
+
+
+def describe_service_wait(view: StoreView, service: Service) -> str:
+    """Return a user-facing description of what the service is waiting for, or ""."""
+    wait = _assess_dependencies(view, service) or _assess_disruption(view, service) or _assess_boot_wait(view, service)
+    return wait.reason if wait else ""
+
+
+def previous_task_error(view: StoreView, task: Task) -> str:
+    """Return the error of the previous task in this task's slot, or "" if it did not fail."""
+    last = find_previous_task(view, task)
+    return last.status.err or UNKNOWN_REASON if last and last.status.state in FAILURE_STATES else ""
+
+
+def _assess_dependencies(view: StoreView, service: Service) -> Assessment | None:
+    """Assess a service that waits for dependencies. In a chain, the last service determines the reason for all of them."""
+    if _blocking_dependency(view, service) is None:
+        return None
+    if cycle := _assess_cycle(view, service):
+        return cycle
+    waits: dict[str, str] = {}  # by ID of the waiting service
+    while (
+        service.id not in waits
+        and len(waits) < _MAX_CHAIN_LENGTH
+        and (dependency := _blocking_dependency(view, service))
+    ):
+        target = resolve_dependency(view, service, dependency)
+        if target is None:
+            return Assessment(
+                DEGRADED,
+                ": ".join([*waits.values(), f"waiting for {dependency.service}, which does not exist: create it"]),
+            )
+        waits[service.id] = f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}"
+        if target.stopped:
+            return Assessment(_DEPENDENCY_STOPPED, f"{': '.join(waits.values())}, which is stopped: start it")
+        if target.spec.schedule and dependency.condition == "completed" and not active_job_runs(target):
+            hint = f"wait for its next scheduled run, or start one with `shoal service run {target.spec.name}`"
+            return Assessment(DEGRADED, f"{': '.join(waits.values())}: {hint}")
+        if has_failed_condition(view, target, dependency.condition):
+            cause = _describe_failure(view, target)
+            return Assessment(_DEPENDENCY_FAILED, ": ".join([*waits.values(), cause]))
+        service = target
+    return _assess_chain_end(view, service, waits)
+
+
+def _assess_chain_end(view: StoreView, service: Service, waits: dict[str, str]) -> Assessment:
+    """Assess a chain of waiting services by its last one."""
+    if service.id in waits:
+        before = [*waits.values()][: [*waits].index(service.id)]
+        state, reason, cause = _assess_cycle(view, service) or Assessment(CONVERGING)
+    else:
+        before = [*waits.values()]
+        health = None if len(waits) == _MAX_CHAIN_LENGTH else assess_health(view, service)
+        assessment = Assessment(health.state, health.reason, health.cause) if health else Assessment(CONVERGING)
+        state, reason, cause = assessment
+        if state == HEALTHY and awaits_approval(service):
+            return Assessment(_AWAITING_APPROVAL, ": ".join([*before, reason]))
+    if state in (HEALTHY, CONVERGING):
+        return Assessment(CONVERGING, next(iter(waits.values())))
+    if state == DEGRADED and _is_restarting_server(view, service):
+        cause = Reason.DEPENDENCY_RESTARTING
+    return Assessment(DEGRADED, ": ".join([*before, reason]), cause)
+
+
+def _is_restarting_server(view: StoreView, service: Service) -> bool:
+    task = next(tasks_in_phase(view, service, "delayed"), None)
+    if task is None or awaits_dependencies(service) or is_awaited_to_complete(view, service):
+        return False
+    return classify_task(view, service, task) is TaskCondition.STARTING
+
+
+def _describe_failure(view: StoreView, service: Service) -> str:
+    """Return why a dependency has failed its condition. This ignores its own dependencies, which may form a cycle."""
+    if service.update_status and is_update_paused(service):
+        return summarize_update_failure(service.update_status.message)
+    if failed := next(permanently_finished_tasks(view, service, "failed"), None):
+        return failed.status.err or UNKNOWN_REASON
+    return (_assess_task_errors(view, service) or ("", "it has exited"))[1]
+
+
+def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
+    """Report a `one_by_one` service in which a replica cannot be replaced because another one is stuck."""
+    for task in view.find(Task, "service", service.id) if service.spec.one_by_one else ():
+        if (other := find_disruption_blocker(view, service, task)) and is_task_stuck(view, other):
+            return Assessment(DEGRADED, describe_sibling_task_wait(view, service, other))
+    return None
+
+
+def _assess_node_wait(view: StoreView, service: Service) -> Assessment | None:
+    task = next(tasks_in_phase(view, service, "waiting"), None)
+    if task is None:
+        return None
+    return Assessment(DEGRADED, f"waiting for its node: {task.node_wait_reason}", find_task_reason(view, service, task))
+
+
+def _assess_boot_wait(view: StoreView, service: Service) -> Assessment | None:
+    task = next(tasks_in_phase(view, service, "pending"), None) if service.spec.depends_on else None
+    if task is None or task.desired_state is not TaskState.READY:
+        return None
+    dependency = find_booting_dependency(view, service, task)
+    if dependency is None:
+        return None
+    return Assessment(CONVERGING, f"waiting for {dependency.service} {_CONDITION_PHRASES[dependency.condition]}")
+
+
+def _blocking_dependency(view: StoreView, service: Service) -> Dependency | None:
+    return (
+        first_unmet_dependency(view, service)
+        if awaits_dependencies(service) and not is_update_paused(service)
+        else None
+    )
+
+
+def _assess_cycle(view: StoreView, service: Service) -> Assessment | None:
+    names = ", which depends on ".join(find_dependency_cycle(view, service.spec))
+    return (
+        Assessment(DEGRADED, f"dependency cycle: the service depends on {names}; remove one of these from depends_on")
+        if names
+        else None
+    )
+
+
+def _assess_task_errors(view: StoreView, service: Service) -> Assessment | None:
+    """Report errors from a task that is blocked, unhealthy or only recently restarted."""
+    for phase in ("delayed", "restarted", "unhealthy"):
+        task = next(tasks_in_phase(view, service, phase), None)
+        if task is None or (phase == "restarted" and view.now - (task.status.up_since or EPOCH) >= STABLE_UPTIME):
+            continue
+        if assessment := _assess_task(view, service, task, phase):
+            return assessment
+    return None
+
+
+def _assess_task(view: StoreView, service: Service, task: Task, phase: str) -> Assessment | None:
+    condition = classify_task(view, service, task)
+    if condition is TaskCondition.RESTARTING:
+        return Assessment(CONVERGING, "a process is restarting in its container")
+    reason = task.status.err or (
+        previous_task_error(view, task) if task.consecutive_restarts else "health check is failing"
+    )
+    if keeps_completing(task) and not reason:
+        return Assessment(CONVERGING, _KEEPS_COMPLETING, Reason.KEEPS_COMPLETING)  # an exit with 0 is no failure
+    if phase == "restarted" and task.consecutive_restarts == 1 and not reason:
+        return None  # the previous task exited successfully
+    if condition in (TaskCondition.SLOW, TaskCondition.UNHEALTHY) and phase == "unhealthy":
+        return Assessment(FAILED, reason, task.status.reason)  # it will not be restarted
+    if keeps_failing(service, task):
+        return Assessment(FAILING, f"its tasks keep failing: {reason or UNKNOWN_REASON}")
+    if not task.node_id and _reserves_more_than_any_node(view, service):
+        # As in Swarm, the services of Docker's clients keep waiting for a larger node.
+        state = FAILING if runtime_policy(service.spec.labels).is_deployed_with_project else DEGRADED
+        return Assessment(
+            state,
+            f"{reason}: no node is that large, so lower the reservation or add a larger node",
+            task.status.reason,
+        )
+    if not reason:
+        return Assessment(CONVERGING, "last task exited, starting a replacement")
+    return Assessment(DEGRADED, reason, task.status.reason)
+
+
+def _reserves_more_than_any_node(view: StoreView, service: Service) -> bool:
+    """Return whether a task would not even fit on an empty node, so that waiting for other tasks to stop cannot help."""
+    resources = service.spec.task_template.resources
+    needed = resources.reservations if resources else None
+    if needed is None:
+        return False
+    capacities = (node.description.resources for node in view.all(Node))
+    return not any(
+        each.nano_cpus >= needed.nano_cpus and each.memory_bytes >= needed.memory_bytes for each in capacities
+    )
+
+
+def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
+    """Assess a service whose only possible errors are permanently failed tasks."""
+    if awaits_approval(service) and (assessment := _assess_stable_version(view, service)):
+        return assessment
+    if counts.pending:
+        return Assessment(CONVERGING, _describe_pending_task(view, service))
+    if counts.starting:
+        return _assess_starting_task(view, service)
+    if service.update_status and is_canary_awaiting_promotion(service):
+        return _assess_canary(service, counts, service.update_status.message)
+    if not is_rollout_settled(service):
+        return Assessment(CONVERGING, "verifying that tasks are stable" if counts.ready == counts.desired else "")
+    return _assess_settled_service(view, service, counts)
+
+
+def _describe_pending_task(view: StoreView, service: Service) -> str:
+    task = next(tasks_in_phase(view, service, "pending"), None)
+    return _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
+
+
+def _assess_starting_task(view: StoreView, service: Service) -> Assessment:
+    task = next(tasks_in_phase(view, service, "starting"), None)
+    if task and task.status.reason in PORT_WAITS:
+        return Assessment(CONVERGING, task.status.message, task.status.reason)
+    return Assessment(CONVERGING, "waiting for health check")
+
+
+def _assess_canary(service: Service, counts: TaskCounts, message: str) -> Assessment:
+    if service.spec.mode.replicated and counts.healthy > counts.desired:
+        return Assessment(CONVERGING, message)  # a scale-down can still remove the canary
+    if awaits_approval(service):
+        return Assessment(HEALTHY, message)
+    if not counts.ready and total_completions(service.spec.mode) is None:
+        return Assessment(DEGRADED, f"the canary cannot start: {_NO_ELIGIBLE_NODE}")
+    return Assessment(CONVERGING, message)
+
+
+def _assess_settled_service(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
+    """Assess a service that has no rollout in progress, and no pending or starting tasks."""
+    if counts.ready == counts.desired and (counts.desired or total_completions(service.spec.mode) == 0):
+        return Assessment(HEALTHY)
+
+    is_running_job = counts.running and is_job(service)
+    if not is_running_job and (failed := next(permanently_finished_tasks(view, service, "failed"), None)):
+        return Assessment(FAILED, failed.status.err or UNKNOWN_REASON)
+    if not counts.desired and view.now - service.updated_at >= TASK_CREATION_TIME:
+        return Assessment(DEGRADED, _NO_ELIGIBLE_NODE)
+    return Assessment(CONVERGING)
+
+
+def _assess_stable_version(view: StoreView, service: Service) -> Assessment | None:
+    """Report a task outside the canary that is unschedulable, keeps failing or waits for its volume."""
+    approval = service.update_status.message if service.update_status else ""
+    volume_wait = None
+    for task in view.find(Task, "service", service.id):
+        is_stable = task.spec_version != service.spec_version and should_task_run(task)
+        if not is_stable or task.status.state is TaskState.RUNNING:
+            continue
+        if classify_task(view, service, task) is TaskCondition.AWAITS_VOLUME:
+            reason = task.status.err or task.node_wait_reason
+            volume_wait = Assessment(DEGRADED, reason, find_task_reason(view, service, task))
+        elif error := _describe_start_error(view, task):
+            return Assessment(FAILING, f"tasks of the previous version cannot run: {error}; {approval}")
+    return volume_wait
+
+
+def _describe_start_error(view: StoreView, task: Task) -> str:
+    if task.consecutive_restarts >= FAILING_THRESHOLD:
+        return previous_task_error(view, task) or UNKNOWN_REASON
+    return "" if task.status.state.terminal else task.status.err

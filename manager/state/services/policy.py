@@ -1,0 +1,184 @@
+"""Resolves how a service is updated and rolled back. Admission stores the result, and the loops and plans read it.
+
+The policy is a pure function of the spec. docs/reference/updates.md has the same rules as a table.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.compose.names import READY_TIMEOUT_LABEL
+from common.compose.runtime_policy import ready_timeout, runtime_policy
+from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
+from common.model.service import Reservation
+from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
+from manager.state.services.software import must_run_alone
+from manager.state.tasks.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
+from manager.state.volumes.slot_pins import has_pinned_ports
+
+
+class UpdateOrder(NamedTuple):
+    order: str
+    reason: str
+
+
+def choose_update_order(spec: ServiceSpec) -> UpdateOrder:
+    """Return the order in which deploys, drains and reboots replace the service's tasks."""
+    if has_pinned_ports(spec):
+        return UpdateOrder(STOP_FIRST, "it has a node-local port")
+    if _inherits_anonymous_volume(spec):
+        return UpdateOrder(STOP_FIRST, "it has an anonymous volume")
+    if spec.update_config:
+        return UpdateOrder(spec.update_config.order or STOP_FIRST, "its update_config decides")
+    if replaces_despite_failure(spec):
+        return UpdateOrder(STOP_FIRST, "the node is for development")
+    if not is_exposed(spec):
+        return UpdateOrder(STOP_FIRST, "it has no route or published port")
+    if obstacle := find_overlap_obstacle(spec):
+        return UpdateOrder(STOP_FIRST, obstacle)
+    return UpdateOrder(START_FIRST, "it has a route or published port")
+
+
+def replaces_despite_failure(spec: ServiceSpec) -> bool:
+    """Return whether an update replaces all tasks together and keeps no version to fall back to, as Compose does."""
+    return spec.update_config is None and runtime_policy(spec.labels).replaces_despite_failure
+
+
+def requests_guarded_overlap(spec: ServiceSpec) -> bool:
+    """Return whether a `shoal up` service's `update_config` asks for the treatment that a routed service gets by default."""
+    config = spec.update_config
+    if config is None or not runtime_policy(spec.labels).guards_updates:
+        return False
+    return choose_update_order(spec).order == START_FIRST and config.failure_action == "rollback"
+
+
+def must_reopen_ports(spec: ServiceSpec) -> bool:
+    """Return whether a new task fails unless it listens, because the user has asked for an overlap or set a `ready_timeout`."""
+    requests_overlap = spec.update_config is not None and choose_update_order(spec).order == START_FIRST
+    return requests_overlap or READY_TIMEOUT_LABEL in spec.labels
+
+
+def service_policy(service: Service) -> ServicePolicy:
+    """Return the stored policy, unless version 0.2.0 left it missing or stale, or version 0.4.0 inferred it from traffic."""
+    stored = service.policy
+    if stored is not None and stored.resolved_at == service.respecified_at and stored.backend is None:
+        return stored
+    return resolve_policy(service.spec)
+
+
+def has_inferred_order(service: Service) -> bool:
+    """Return whether version 0.4.0 stored another order than the service's definition yields."""
+    stored = service.policy
+    if stored is None or stored.backend is None or stored.update.is_configured:
+        return False
+    return stored.update.order != choose_update_order(service.spec).order
+
+
+def with_policy(service: Service) -> Service:
+    return replace(service, policy=replace(resolve_policy(service.spec), resolved_at=service.respecified_at))
+
+
+def resolve_policy(spec: ServiceSpec) -> ServicePolicy:
+    return ServicePolicy(
+        update=_resolve_update(spec),
+        rollback=_resolve_rollback(spec),
+        tracks_stable_version=runtime_policy(spec.labels).guards_updates,
+        ready_timeout=ready_timeout(spec.labels) * SECOND,
+    )
+
+
+def _resolve_update(spec: ServiceSpec) -> UpdatePolicy:
+    order = choose_update_order(spec).order
+    if spec.update_config:
+        has_trial = requests_guarded_overlap(spec) and spec.canary is None
+        return replace(_configured_policy(spec.update_config), order=order, has_trial=has_trial)
+    if replaces_despite_failure(spec):
+        return UpdatePolicy(order=order, parallelism=0, failure_action="continue")
+    if runtime_policy(spec.labels).guards_updates:
+        return UpdatePolicy(order=order, failure_action="rollback", has_trial=True)
+    return UpdatePolicy(order=order)
+
+
+def _resolve_rollback(spec: ServiceSpec) -> UpdatePolicy:
+    if spec.rollback_config:
+        order = choose_update_order(replace(spec, update_config=spec.rollback_config)).order
+        return replace(_configured_policy(spec.rollback_config), order=order)
+    if (is_exposed(spec) or requests_guarded_overlap(spec)) and not find_overlap_obstacle(spec):
+        return UpdatePolicy(order=choose_update_order(spec).order)
+    return UpdatePolicy(order=STOP_FIRST)
+
+
+def active_update_policy(service: Service) -> UpdatePolicy:
+    """Return the policy of the service's current update or rollback."""
+    policy = service_policy(service)
+    if is_trying_rotated_values(service):
+        chosen = policy.rollback if policy.update.is_configured else policy.update
+        return replace(chosen, failure_action="rollback")
+    if is_rolling_back(service):
+        return policy.rollback
+    if service.fallback is not None or replaces_despite_failure(service.spec):
+        return policy.update
+    if policy.update.is_configured:
+        return replace(policy.update, has_trial=False)
+    return replace(policy.update, failure_action="pause", has_trial=False)  # there is no stable version to restore
+
+
+def _configured_policy(config: UpdateConfig) -> UpdatePolicy:
+    default = UpdatePolicy()
+    return UpdatePolicy(
+        parallelism=config.parallelism,
+        delay=config.delay,
+        monitor=config.monitor or default.monitor,
+        max_failure_ratio=config.max_failure_ratio,
+        failure_action=config.failure_action or default.failure_action,
+        is_configured=True,
+    )
+
+
+def is_exposed(spec: ServiceSpec) -> bool:
+    """Return whether clients outside the cluster reach the service's tasks, through a route or a published port."""
+    return bool(spec.endpoint_spec and spec.endpoint_spec.ports) or bool(route_ports(spec))
+
+
+def serves_requests(service: Service) -> bool:
+    return is_exposed(service.spec) or bool(service.listening_ports)
+
+
+def find_overlap_obstacle(spec: ServiceSpec) -> str:
+    """Return why two tasks of the service do not run together by default, or ""."""
+    template = spec.task_template
+    container = template.container_spec or ContainerSpec()
+    is_guarded = runtime_policy(spec.labels).guards_updates
+    if not is_guarded and not (spec.web and route_ports(spec)):  # Docker's clients do not set `web`
+        return "it has Swarm's defaults"
+    if any(not mount.read_only and mount.type not in ("tmpfs", "image") for mount in container.mounts):
+        return "it has a writable mount"
+    if is_guarded and must_run_alone(spec):
+        return "it is a data store, queue worker or scheduler"
+    if spec.one_by_one or host_mode_ports(spec) or _has_exclusive_resources(template):
+        return "it has a host-mode port, a device, a static address or ordered_start"
+    if _needs_spare_capacity(template):
+        return "it has reservations or max_replicas_per_node"
+    return ""
+
+
+def _inherits_anonymous_volume(spec: ServiceSpec) -> bool:
+    """Return whether the spec declares a volume that a task can take over only from a predecessor that has stopped."""
+    container = spec.task_template.container_spec
+    if container is None or not runtime_policy(spec.labels).retains_data:
+        return False
+    return any(mount.anonymous and not mount.read_only for mount in container.mounts)
+
+
+def _has_exclusive_resources(template: TaskSpec) -> bool:
+    container = template.container_spec or ContainerSpec()
+    has_static_address = any(each.ipv4_address or each.ipv6_address or each.mac_address for each in template.networks)
+    return has_static_address or bool(container.devices or container.device_requests)
+
+
+def _needs_spare_capacity(template: TaskSpec) -> bool:
+    """Return whether an extra task might not fit on any node, which would pause the update."""
+    reservation = template.resources.reservations if template.resources else None
+    return reservation not in (None, Reservation()) or bool(template.placement and template.placement.max_replicas)

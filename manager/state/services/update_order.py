@@ -1,0 +1,36 @@
+"""Decides whether a task's replacement starts before the task stops, in updates, rollbacks, drains and rebalancing.
+
+`choose_update_order` (manager/state/services/policy.py) sets the order. This module adds what the definitions of the image and volumes forbid.
+"""
+
+from __future__ import annotations
+
+from common.model import Service, Task
+from common.model.service_policy import START_FIRST, STOP_FIRST, UpdatePolicy
+from manager.state.services.policy import UpdateOrder, choose_update_order, resolve_policy
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.volumes import single_writer_volume
+from manager.store.base import StoreView
+
+
+def starts_replacement_first(view: StoreView, service: Service, task: Task, *, rollback: bool = False) -> bool:
+    """Return whether `task` keeps running until its replacement is ready."""
+    # An earlier release may have stored an order that the service's ports or volumes forbid.
+    policies = resolve_policy(service.spec)
+    policy = policies.rollback if rollback else policies.update
+    return policy.order == START_FIRST and not _has_unshared_volume(view, service, task, policy)
+
+
+def _has_unshared_volume(view: StoreView, service: Service, task: Task, policy: UpdatePolicy) -> bool:
+    if not policy.is_configured and not task.status.stateless:
+        return True  # only the worker knows the volumes that the image declares
+    return bool(single_writer_volume(view, service))
+
+
+def expected_update_order(view: StoreView, service: Service) -> UpdateOrder:
+    """Return the order in which an update will replace the service's current tasks."""
+    chosen = choose_update_order(service.spec)
+    tasks = filter(should_task_run, view.find(Task, "service", service.id))
+    if chosen.order == STOP_FIRST or any(starts_replacement_first(view, service, task) for task in tasks):
+        return chosen
+    return UpdateOrder(STOP_FIRST, "its current tasks may write to a volume, such as one that the image declares")

@@ -1,0 +1,1 @@
+"""Tracks the progress and contents of a stack's revisions."""

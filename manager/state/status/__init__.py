@@ -1,0 +1,1 @@
+"""Derives the problems that `shoal status` reports for a service."""

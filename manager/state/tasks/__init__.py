@@ -1,0 +1,1 @@
+"""Creates, counts and stops the tasks in a service's slots."""

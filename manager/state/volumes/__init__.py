@@ -1,0 +1,1 @@
+"""Tracks where volumes have their data, and which services that ties to a node."""

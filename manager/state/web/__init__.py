@@ -1,0 +1,1 @@
+"""Looks up routes and their certificates."""

@@ -1,0 +1,95 @@
+"""Divides the CA's weekly limit per registered domain between production and previews.
+
+A preview's certificate takes a share of the budget before each order, by storing `ordered_at`. Its record is kept for a week from
+then, so the count survives the removal of previews and groups, and leader changes. A retry reuses the certificate's share.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from common.model import EPOCH, WebCertificate
+from manager.state.previews.previews import find_preview_group
+from manager.state.web.web_certificates import is_from_previous_ca
+from manager.store.base import StoreView
+
+WEEK = timedelta(days=7)
+MAX_CERTIFICATES_PER_WEEK = 45  # per domain; Let's Encrypt allows 50, excluding renewals
+MAX_PREVIEW_ORDERS = 20  # of those, for all groups together
+PRODUCTION_RESERVE = 10  # previews never take the last ones, even if production has used more than its share
+
+
+class BudgetWait(NamedTuple):
+    until: datetime
+    reason: str
+
+
+def registered_domain(name: str) -> str:
+    """Approximate the registered domain, the unit of CA rate limits. The result is too short under suffixes like co.uk."""
+    return ".".join(name.split(".")[-2:])
+
+
+def list_issuance_times(certificates: Iterable[WebCertificate]) -> list[datetime]:
+    chains = {(each.not_before, each.chain) for each in certificates}  # certificates that were split share a chain
+    return [not_before for not_before, _ in chains]
+
+
+def list_domain_certificates(view: StoreView, domain: str) -> list[WebCertificate]:
+    return [each for each in view.all(WebCertificate) if registered_domain(each.spec.name) == domain]
+
+
+def next_time_within_limit(times: Iterable[datetime], limit: int, now: datetime) -> datetime:
+    """Return when fewer than `limit` of the times are in the past week, or EPOCH if that is already so."""
+    recent = sorted(time for time in times if time > now - WEEK)
+    return recent[-limit] + WEEK if len(recent) >= limit else EPOCH
+
+
+def find_budget_wait(view: StoreView, certificate: WebCertificate) -> BudgetWait | None:
+    """Return why and until when a preview's certificate cannot be ordered, or None."""
+    if not certificate.preview_group:
+        return None
+    if _is_group_wildcard(view, certificate) and certificate.chain:
+        return None  # all previews depend on this renewal, and the CA does not count it
+
+    waits = (*_group_waits(view, certificate), *_domain_waits(view, certificate))
+    return max((wait for wait in waits if wait.until > view.now), default=None)
+
+
+def _is_group_wildcard(view: StoreView, certificate: WebCertificate) -> bool:
+    group = find_preview_group(view, certificate.preview_group)
+    return group is not None and certificate.spec.name == f"*.{group.spec.domain}"
+
+
+def _group_waits(view: StoreView, certificate: WebCertificate) -> Iterator[BudgetWait]:
+    name = certificate.preview_group
+    group = find_preview_group(view, name)
+    if group is None or _is_group_wildcard(view, certificate):
+        return
+
+    limit = group.spec.max_certificates
+    if not limit:
+        yield BudgetWait(view.now + WEEK, f"preview group {name} allows no certificate orders")
+        return
+
+    others = (each for each in view.all(WebCertificate) if each.preview_group == name and each.id != certificate.id)
+    times = [each.ordered_at for each in others if not _is_group_wildcard(view, each)]
+    yield _wait_for_limit(view, times, limit, f"preview group {name} has reached its limit of {limit} per week")
+
+
+def _domain_waits(view: StoreView, certificate: WebCertificate) -> Iterator[BudgetWait]:
+    domain = registered_domain(certificate.spec.name)
+    others = [each for each in list_domain_certificates(view, domain) if each.id != certificate.id]
+    times = [each.ordered_at for each in others if each.preview_group]
+    reason = f"the rest of the weekly limit for {domain} is reserved for production"
+    yield _wait_for_limit(view, times, MAX_PREVIEW_ORDERS, reason)
+
+    production = (each for each in others if not each.preview_group and not is_from_previous_ca(view, each))
+    times += list_issuance_times(production)
+    yield _wait_for_limit(view, times, MAX_CERTIFICATES_PER_WEEK - PRODUCTION_RESERVE, reason)
+
+
+def _wait_for_limit(view: StoreView, times: Iterable[datetime], limit: int, reason: str) -> BudgetWait:
+    until = next_time_within_limit(times, limit, view.now)
+    return BudgetWait(until, f"{reason}; the next order is possible at {until:%Y-%m-%d %H:%M} UTC")
