@@ -27,11 +27,11 @@ from common.model.node import RaftConfig
 from common.net.connect import is_host_reachable
 from common.net.store_api import StoreLocation
 from common.settings import DaemonSettings
-from manager.api.followed_name import FollowedNameApi
-from manager.api.oidc import OidcApi
+from manager.api.access.oidc import OidcApi
+from manager.api.access.tickets import AuthTicketsApi
 from manager.api.routes import peer_routes, routes
 from manager.api.server import add_daemon_token, create_local_app, create_peer_app, serve, serve_peers
-from manager.api.tickets import AuthTicketsApi
+from manager.api.stacks.followed_name import FollowedNameApi
 from manager.context import Context
 from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi

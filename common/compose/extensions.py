@@ -1,6 +1,6 @@
 """Translates compose keys that have no equivalent in Docker services. They become Shoal extension fields of the ContainerSpec.
 
-The `docker` CLI does not know these fields, so managers preserve them when it updates a service (manager/api/docker_clients.py).
+The `docker` CLI does not know these fields, so managers preserve them when it updates a service (manager/api/services/docker_clients.py).
 """
 
 from __future__ import annotations

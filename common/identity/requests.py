@@ -1,4 +1,4 @@
-"""Requests node certificates from a manager. The server side is manager/api/ca.py.
+"""Requests node certificates from a manager. The server side is manager/api/cluster/ca.py.
 
 A joining node trusts only the root certificate whose digest is in its token. Each function raises the manager's error, or
 Unavailable if the manager is unreachable or untrusted.

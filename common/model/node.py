@@ -249,11 +249,11 @@ class Node(Object, frozen=True, kw_only=True):
     """Stores a node.
 
     - `attached_containers`: its attached containers, written by the manager that allocates their addresses
-      (manager/api/attachments.py).
+      (manager/api/networks/attachments.py).
     - `attachments`: the node's own addresses, set by the allocator. Published ports use them to reach tasks on other nodes.
     - `was_manager`, `demoted_at`: let a lagging manager distinguish a demotion from a promotion that it has not seen yet
       (manager/loops/roles.py).
-    - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/ca.py).
+    - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/cluster/ca.py).
     - `instance`: identifies the daemon process of the last session. A change may mean that another machine has the same identity.
     - `respecified_at`: the object version on which the last user change to `spec` was based.
     - `failed_checks`: the result of the last poll for notifications (manager/controllers/notifications/active_alerts.py).

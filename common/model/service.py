@@ -588,14 +588,14 @@ class Service(Object, frozen=True, kw_only=True):
     - `update_gap`: like `listening_ports`, written only by manager/loops/update_gaps.py.
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
-    - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/accepted_images.py).
+    - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/images/accepted_images.py).
     - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings, so an older manager may drop them.
     - `image_copies`: the built-in registry's copy, with its digest, of an imported image that no other registry has, by name.
     - `former_services`: the removed services of this name whose anonymous volumes it inherits, oldest first. Each is an ID and
       the version of its last `up -V` (manager/stacks/services/removed_services.py).
     - `import_node`: the node on which its tasks must run while its stack is being imported (manager/stacks/compose_import).
     - `unpublished`: nodes get none of its ports and routes, because the import can still be reverted.
-    - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/synced_files.py).
+    - `synced_versions`: the spec versions whose tasks received files from a remote `watch` (manager/api/stacks/synced_files.py).
     - `updated_by`: the deploy user who made the last update, or "" for an admin. An automatic rollback has that user's permissions.
     - `credentials`, `previous_credentials`: registry credentials for `spec` and `previous_spec`, encrypted by the Vault and never shown.
     """

@@ -17,7 +17,7 @@ from common.model.base import Spec
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.responses.previews import PreviewGroupJson, PreviewJson
 from manager.api.base import Endpoints
-from manager.api.web import service_urls
+from manager.api.web.web import service_urls
 from manager.stacks.revisions import find_stack
 from manager.state.previews.previews import find_preview, find_preview_group, preview_expiry
 from manager.state.removal.preview_objects import describe_removal_blockers

@@ -4,54 +4,54 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from manager.api.attachments import NetworkAttachmentsApi
-from manager.api.audit import AuditApi
-from manager.api.backup_targets import BackupTargetsApi
-from manager.api.balance import RebalanceApi
-from manager.api.ca import NodeCertificateApi
-from manager.api.canary_approval import CanaryApprovalApi
-from manager.api.cluster_backups import ClusterBackupScheduleApi
-from manager.api.compose_imports import ComposeImportsApi
+from manager.api.access.audit import AuditApi
+from manager.api.access.tokens import UserTokensApi
+from manager.api.access.users import UsersApi
+from manager.api.backups.backup_targets import BackupTargetsApi
+from manager.api.backups.cluster_backups import ClusterBackupScheduleApi
+from manager.api.cluster.balance import RebalanceApi
+from manager.api.cluster.ca import NodeCertificateApi
+from manager.api.cluster.downgrade import DowngradeApi
+from manager.api.cluster.node_data import LeaveWarningsApi, NodeRemovalWarningsApi
+from manager.api.cluster.nodes import NodesApi
+from manager.api.cluster.ok_to_stop import NodeOkToStopApi
+from manager.api.cluster.swarm import SwarmApi
 from manager.api.data_path.encryption import EncryptionApi
-from manager.api.doctor import DoctorApi, NetworkDoctorApi
-from manager.api.downgrade import DowngradeApi
-from manager.api.events import EventsApi
-from manager.api.image_builds import ImageBuildsApi
-from manager.api.job_runs import JobRunsApi
-from manager.api.locate import ContainerLocatorApi
-from manager.api.logs import LogsApi
-from manager.api.maintenance import MaintenanceApi
-from manager.api.networks import NetworksApi
-from manager.api.node_data import LeaveWarningsApi, NodeRemovalWarningsApi
-from manager.api.nodes import NodesApi
-from manager.api.ok_to_stop import NodeOkToStopApi
+from manager.api.images.image_builds import ImageBuildsApi
+from manager.api.images.registry import RegistryApi
+from manager.api.images.repository_owner import RepositoryOwnerApi
+from manager.api.logs.logs import LogsApi
+from manager.api.networks.attachments import NetworkAttachmentsApi
+from manager.api.networks.networks import NetworksApi
 from manager.api.previews import PreviewGroupsApi, PreviewsApi
 from manager.api.references import PruneCheckApi, ReferencesApi
-from manager.api.registry import RegistryApi
-from manager.api.repository_owner import RepositoryOwnerApi
 from manager.api.secrets_configs import ConfigsApi, SecretsApi
-from manager.api.service_plan import ServicePlanApi
-from manager.api.services import ServicesApi
-from manager.api.slot_pins import SlotPinsApi
-from manager.api.stack_builds import StackBuildsApi
-from manager.api.stack_removal import StackRemovalApi
-from manager.api.stack_variables import StackVariablesApi
-from manager.api.stacks import StacksApi
-from manager.api.start_stop import ServiceStartStopApi
-from manager.api.status import StatusApi
-from manager.api.swarm import SwarmApi
-from manager.api.synced_files import SyncedFilesApi
-from manager.api.tasks import TasksApi
-from manager.api.tokens import UserTokensApi
-from manager.api.usage import UsageHistoryApi
-from manager.api.users import UsersApi
-from manager.api.volume_choice import VolumeChoiceApi
-from manager.api.volume_losses import VolumeLossesApi
-from manager.api.volume_restores import VolumeRestoresApi
-from manager.api.volumes import VolumesApi
-from manager.api.watch import ClusterWatchApi
-from manager.api.web import WebRoutesApi
-from manager.api.web_history import WebHistoryApi
+from manager.api.services.canary_approval import CanaryApprovalApi
+from manager.api.services.job_runs import JobRunsApi
+from manager.api.services.locate import ContainerLocatorApi
+from manager.api.services.service_plan import ServicePlanApi
+from manager.api.services.services import ServicesApi
+from manager.api.services.start_stop import ServiceStartStopApi
+from manager.api.services.tasks import TasksApi
+from manager.api.stacks.compose_imports import ComposeImportsApi
+from manager.api.stacks.stack_builds import StackBuildsApi
+from manager.api.stacks.stack_removal import StackRemovalApi
+from manager.api.stacks.stack_variables import StackVariablesApi
+from manager.api.stacks.stacks import StacksApi
+from manager.api.stacks.synced_files import SyncedFilesApi
+from manager.api.status.doctor import DoctorApi, NetworkDoctorApi
+from manager.api.status.events import EventsApi
+from manager.api.status.status import StatusApi
+from manager.api.status.usage import UsageHistoryApi
+from manager.api.status.watch import ClusterWatchApi
+from manager.api.status.web_history import WebHistoryApi
+from manager.api.volumes.slot_pins import SlotPinsApi
+from manager.api.volumes.volume_choice import VolumeChoiceApi
+from manager.api.volumes.volume_losses import VolumeLossesApi
+from manager.api.volumes.volume_restores import VolumeRestoresApi
+from manager.api.volumes.volumes import VolumesApi
+from manager.api.web.maintenance import MaintenanceApi
+from manager.api.web.web import WebRoutesApi
 from manager.context import Context
 
 

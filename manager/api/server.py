@@ -23,7 +23,7 @@ from common.errors import Unavailable
 from common.identity.manager_start import DAEMON_TOKEN_HEADER
 from common.identity.tls import NodeTlsContexts
 from common.text.addresses import split_address
-from manager.api.ca import NodeCertificateApi
+from manager.api.cluster.ca import NodeCertificateApi
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.context import Context
 from manager.state.access import audit

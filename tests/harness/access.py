@@ -12,8 +12,8 @@ from aiohttp import web
 
 from common.identity.manager_start import ManagerStartParams
 from common.settings import DaemonSettings
+from manager.api.access.tickets import AuthTicketsApi
 from manager.api.server import create_peer_app
-from manager.api.tickets import AuthTicketsApi
 from manager.auth.ca.authorizer import NODE_PATHS, PUBLIC_PATHS
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.daemon import tls_port_routes

@@ -9,7 +9,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from common.model import Service, ServiceSpec, WebRoute
 from manager.api.server import create_local_app
-from manager.api.web import PATH
+from manager.api.web.web import PATH
 from manager.context import Context
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.members import StandaloneConsensusGroup

@@ -17,7 +17,7 @@ from common.model import Cluster, Node, NodeSpec
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import CAConfig, JoinTokens, ManagerStatus
 from common.protocol import attachment_api
-from manager.api.attachments import NetworkAttachmentsApi
+from manager.api.networks.attachments import NetworkAttachmentsApi
 from manager.api.server import add_daemon_token, create_peer_app, serve_peers
 from manager.auth.ca.authority import initialize_ca, issue_certificate, unseal_root_key
 from manager.auth.ca.authorizer import PEER_KEY, RAFT_STREAM_PATH, SESSION_PATH

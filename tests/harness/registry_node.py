@@ -22,7 +22,7 @@ from common.errors import InvalidArgument, NotFound, ShoalError, Unavailable, er
 from common.model import Node, NodeStatus, RegistryContent
 from common.protocol.wire import BlobSourceReply
 from common.settings import DaemonSettings
-from manager.api.registry import RegistryApi as Endpoints
+from manager.api.images.registry import RegistryApi as Endpoints
 from manager.api.server import create_local_app
 from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup

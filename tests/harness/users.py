@@ -17,10 +17,10 @@ from common.identity import requests
 from common.net import tls_trust
 from common.settings import DaemonSettings
 from manager.api import server as manager_server
-from manager.api.oidc import OidcApi
+from manager.api.access.oidc import OidcApi
+from manager.api.access.tickets import AuthTicketsApi
+from manager.api.access.users import PATH
 from manager.api.routes import routes as manager_routes
-from manager.api.tickets import AuthTicketsApi
-from manager.api.users import PATH
 from manager.dispatcher.remote.managers import NoRemoteManagers
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.manager import Manager, manager

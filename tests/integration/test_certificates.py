@@ -28,8 +28,8 @@ from common.model.node import CAConfig, ManagerStatus, NodeStatus
 from common.protocol import attachment_api
 from common.protocol.users_api import SERVER_OU
 from examples.lab.processes import load_factor
-from manager.api import ca
-from manager.api.ca import NodeCertificateApi
+from manager.api.cluster import ca
+from manager.api.cluster.ca import NodeCertificateApi
 from manager.api.server import create_local_app, serve
 from manager.auth.ca import removal
 from manager.auth.ca.authorizer import RAFT_STREAM_PATH, SESSION_PATH

@@ -17,7 +17,7 @@ from common.errors import Unavailable
 from common.protocol import users_api
 from common.web import dashboard
 from common.web.dashboard import TICKET_PATH
-from manager.api.users import PATH
+from manager.api.access.users import PATH
 from manager.state.access import user_credentials
 from tests.harness.users import UserApi, serve_user_api
 from worker.api.dashboard import get_dashboard_session

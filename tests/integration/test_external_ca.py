@@ -15,7 +15,7 @@ from common.model import User, UserSpec
 from common.model.node import CAConfig, ExternalCA
 from common.protocol import attachment_api
 from common.protocol.users_api import USER_OU
-from manager.api.users import CreateUserRequest, UsersApi
+from manager.api.access.users import CreateUserRequest, UsersApi
 from manager.auth.ca.authority import issue_certificate
 from manager.auth.ca.certificates import allows_server_auth
 from manager.auth.ca.external import sign_with_external_ca

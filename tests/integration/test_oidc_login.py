@@ -19,7 +19,7 @@ from common.identity import requests
 from common.previews import PREVIEW_GROUPS_PATH
 from common.protocol import users_api
 from common.web.dashboard import SIGN_IN_PATH
-from manager.api.users import PATH
+from manager.api.access.users import PATH
 from manager.auth.oidc import provider as provider_module
 from manager.state.access import user_credentials
 from tests.harness.oidc_provider import CLIENT_ID, CLIENT_SECRET, FakeOidcProvider, run_oidc_provider

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from examples.lab.cluster import Cluster
-from manager.api.balance import PATH as BALANCE
+from manager.api.cluster.balance import PATH as BALANCE
 from tests.harness.cluster import DaemonCluster, daemon_cluster
 from tests.harness.lab import call_host_api, lab
 from tests.harness.services import SLEEP

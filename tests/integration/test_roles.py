@@ -9,7 +9,7 @@ from aiohttp import web
 
 from common.api import http
 from common.auth import caller
-from manager.api.users import PATH
+from manager.api.access.users import PATH
 from tests.harness.manager import endless_response
 from tests.harness.users import UserApi, serve_user_api
 

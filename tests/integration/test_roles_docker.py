@@ -17,8 +17,8 @@ from aiohttp import web
 from common.auth.caller import DEPLOY, METRICS, VIEW
 from common.auth.route_policy import MANAGERS, RESTRICTED_ROLES, ROUTE_FLAGS, ROUTE_POLICY, has_route_flag
 from common.settings import DaemonSettings
-from manager.api.followed_name import FollowedNameApi
 from manager.api.routes import routes as manager_routes
+from manager.api.stacks.followed_name import FollowedNameApi
 from manager.controllers.certificates.endpoints import WebSettingsApi
 from manager.controllers.notifications.endpoints import AlertReceiversApi
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.model import Node, ServiceSpec
 from common.model.shared import EXTERNAL_LABEL, Mount, VolumeOptions
 from common.reasons import Reason
-from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
+from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.state.services.task_condition import find_task_reason
 from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject

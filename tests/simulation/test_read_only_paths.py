@@ -12,7 +12,7 @@ from common.model.service import Placement
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from common.protocol.wire import ShutdownReport
-from manager.api.volumes import move_volume
+from manager.api.volumes.volumes import move_volume
 from manager.dispatcher.node_shutdown import with_shutdown_report
 from manager.findings.data_locations import data_location_findings
 from manager.scheduling.scheduler.evacuation import list_pending_evacuations

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.model import Node, ServiceSpec, VolumePlacement
 from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
-from manager.api.drain_preview import DrainPreview
+from manager.api.cluster.drain_preview import DrainPreview
 from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.state.images.standby import describe_move_image_wait
 from manager.state.removal.node_data import describe_data_lost_with_node

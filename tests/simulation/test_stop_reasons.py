@@ -11,7 +11,7 @@ from common.model.service import Global, Placement, Replicated
 from common.model.stop_reason import StopReason
 from common.reasons import Reason
 from manager.api.serializers import task_json
-from manager.api.summaries import summarize_task
+from manager.api.status.summaries import summarize_task
 from manager.state.status.interruptions import find_last_interruption
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Service, TaskState, Volume
-from manager.api.merged_logs import find_replaced_task_ids
+from manager.api.logs.merged_logs import find_replaced_task_ids
 from manager.stacks.deploys.no_start import without_starting_services
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment

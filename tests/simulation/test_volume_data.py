@@ -11,8 +11,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from common.errors import Conflict
 from common.model import VolumePlacement
-from manager.api.backup_targets import promote_restored_volume
-from manager.api.volumes import move_volume
+from manager.api.backups.backup_targets import promote_restored_volume
+from manager.api.volumes.volumes import move_volume
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volumes import find_volume_placement
 from tests.simulation.cluster import Simulation

@@ -9,8 +9,8 @@ from common.model.service import Global
 from common.model.shared import EXTERNAL_LABEL, VolumeOptions
 from common.model.volume_placement import MOVE_BLOCKED, MOVE_NEEDS_STOP, MOVE_SENDING
 from manager.api.task_messages import task_status_message
-from manager.api.volume_losses import RevertVolumeRequest, revert_volume
-from manager.api.volumes import move_volume
+from manager.api.volumes.volume_losses import RevertVolumeRequest, revert_volume
+from manager.api.volumes.volumes import move_volume
 from manager.findings.finding import Kind
 from manager.loops.volume_moves import CUTOVER_TIMEOUT, TARGET_POLL_INTERVAL
 from manager.state.tasks.slots import should_task_run

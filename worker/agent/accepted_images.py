@@ -1,4 +1,4 @@
-"""Reports to the managers that a registry accepts a service's credentials for an image (manager/api/accepted_images.py).
+"""Reports to the managers that a registry accepts a service's credentials for an image (manager/api/images/accepted_images.py).
 
 This runs in the background, because a task whose image is already on the node starts without contacting the registry.
 """

@@ -17,7 +17,7 @@ MANAGER_TIMEOUT = 5.0  # seconds; afterward, the task depends on its registry al
 
 
 class AcceptedImageRecords(Protocol):
-    """Reads and writes the records of manager/api/accepted_images.py. Both methods raise ShoalError."""
+    """Reads and writes the records of manager/api/images/accepted_images.py. Both methods raise ShoalError."""
 
     async def find_accepted_digest(self, task_id: str, image: str) -> str:
         """Return the digest that the registry last accepted for the task's service, or ""."""

@@ -1,7 +1,7 @@
 """Undoes what a remote `shoal watch` synced into mounts, which outlive the containers that a deploy replaces.
 
 Each sync is journaled first (worker/volumes/sync_journal.py), under the version of the task's service. The files are restored before a
-task of another version starts. The managers ensure that the next deploy creates one (manager/api/synced_files.py). A named volume's
+task of another version starts. The managers ensure that the next deploy creates one (manager/api/stacks/synced_files.py). A named volume's
 journal is not replicated, so its files are also restored before a move, but not after a failover, which `watch` warns about.
 """
 

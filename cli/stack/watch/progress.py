@@ -11,7 +11,7 @@ from common.reasons import Reason
 
 
 class DeployProgress(NamedTuple):
-    """Holds a service's `Progress` (manager/api/deploy_progress.py)."""
+    """Holds a service's `Progress` (manager/api/services/deploy_progress.py)."""
 
     state: str
     error: str = ""

@@ -18,8 +18,8 @@ from common.model.base import Spec
 from common.responses.web import WebSettingsJson
 from common.web.service_routes import covers_hostname
 from manager.api.base import Endpoints
-from manager.api.traefik_setting import traefik_setting_updates
-from manager.api.web import PATH
+from manager.api.web.traefik_setting import traefik_setting_updates
+from manager.api.web.web import PATH
 from manager.controllers.certificates.desired import apply_settings_change
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.state.vault import Vault

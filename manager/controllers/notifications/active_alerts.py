@@ -20,7 +20,7 @@ from common.aio.duties import report_progress
 from common.errors import ShoalError
 from common.model import Alert, Node, Service, Task, VolumePlacement
 from common.protocol import wire
-from manager.api.doctor import request_node_report
+from manager.api.status.doctor import request_node_report
 from manager.context import Context
 from manager.controllers.notifications.alert_rules import (
     build_alerts,

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from common.errors import Conflict, NotFound
-from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
+from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.dispatcher.volume_placements import volume_placement_for_node
 from manager.findings.finding import Kind
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD

@@ -23,10 +23,10 @@ from common.errors import Conflict, NotFound
 from common.model import EPOCH, Deployment, Node, Service, Task, TaskState, Volume, VolumePlacement
 from common.protocol.cluster_backup import ClusterBackupContent
 from common.protocol.wire import Assignments
-from manager.api.backup_targets import check_restore_destination, promote_restored_volume
-from manager.api.volume_choice import ChooseVolumeRequest, choose_volume
-from manager.api.volume_losses import RevertVolumeRequest, revert_volume
-from manager.api.volumes import move_volume
+from manager.api.backups.backup_targets import check_restore_destination, promote_restored_volume
+from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
+from manager.api.volumes.volume_losses import RevertVolumeRequest, revert_volume
+from manager.api.volumes.volumes import move_volume
 from manager.auth.ca.removal import node_removal_changes
 from manager.dispatcher.volume_placements import volume_placement_for_node
 from manager.dispatcher.volume_states import volume_placement_changes

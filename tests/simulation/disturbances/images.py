@@ -10,7 +10,7 @@ from typing import Any, cast
 from common.errors import NotFound, Unavailable
 from common.protocol.registry_api import PutAcceptedImage, TaskImageRequest
 from common.text.image_reference import ImageReference, parse_reference
-from manager.api.accepted_images import find_accepted_digest, put_accepted_image
+from manager.api.images.accepted_images import find_accepted_digest, put_accepted_image
 from manager.store.base import Store
 from manager.store.retry import commit_with_retry
 from worker.host.registry_errors import RegistryError, pull_error

@@ -26,12 +26,14 @@ def test_commands_keep_their_scope(steps: str) -> None:
 
 
 def test_change_of_another_aspect_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.api.maintenance.PutObject", lambda service: PutObject(replace(service, stopped=True)))
+    monkeypatch.setattr(
+        "manager.api.web.maintenance.PutObject", lambda service: PutObject(replace(service, stopped=True))
+    )
     check_violation(MAINTENANCE, "^command-keeps-its-scope:.*'stop'")
 
 
 def test_change_of_another_stack_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("manager.api.start_stop._require_services", lambda view, _: [*view.all(Service)])
+    monkeypatch.setattr("manager.api.services.start_stop._require_services", lambda view, _: [*view.all(Service)])
     check_violation("up; switch; up; stop all", "^command-keeps-its-scope:.*'shop'")
 
 

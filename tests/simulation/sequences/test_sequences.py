@@ -292,7 +292,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "rollback skips the current revision": (
         "rollback-undoes-update",
         "rollback after a direct update",
-        ("manager.api.stacks.find_directly_updated_services", lambda *_: set()),
+        ("manager.api.stacks.stacks.find_directly_updated_services", lambda *_: set()),
     ),
     "plan hides a volume move": (
         "no-unplanned-(restart|move)",
@@ -307,7 +307,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "stale revision is accepted": (
         "overtaken-deploy-is-checked",
         "overlapping deploys",
-        ("manager.api.stacks.check_deploy_is_current", lambda *_: None),
+        ("manager.api.stacks.stacks.check_deploy_is_current", lambda *_: None),
     ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",

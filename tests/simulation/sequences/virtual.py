@@ -273,7 +273,7 @@ def virtual_cluster() -> Iterator[VirtualCluster]:
     ids = Random(0)
     with (
         patch("common.ids.secrets", SimpleNamespace(token_bytes=ids.randbytes, choice=ids.choice)),
-        patch("manager.api.ports.listening_tcp_ports", lambda *_: []),
+        patch("manager.api.networks.ports.listening_tcp_ports", lambda *_: []),
         patch.dict(os.environ, SHOAL_HOST=ENDPOINT.url, SHOAL_CONFIG="config", DOCKER_CONFIG="config", clear=True),
     ):
         world = World()

@@ -5,7 +5,7 @@ import pytest
 from cli.commands.compose import push
 from cli.stack.deployed.node import DeployTargetNode
 from common.one_off import ONE_OFF_LABEL
-from manager.api import image_builds
+from manager.api.images import image_builds
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout
 

@@ -6,7 +6,8 @@ import pytest
 
 from cli.stack.down import unscoped_teardown
 from common.model import Volume
-from manager.api import stack_removal, volumes
+from manager.api.stacks import stack_removal
+from manager.api.volumes import volumes
 from tests.simulation.variables.checkout import Checkout
 
 FILES = {

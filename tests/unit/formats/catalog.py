@@ -48,19 +48,19 @@ import common.protocol.slot_pins
 import common.protocol.users_api
 import common.protocol.wire
 import common.settings
-import manager.api.balance
+import manager.api.access.tokens
+import manager.api.access.users
+import manager.api.cluster.balance
+import manager.api.cluster.swarm
 import manager.api.data_path.encryption
-import manager.api.job_runs
 import manager.api.previews
-import manager.api.stack_removal
-import manager.api.start_stop
-import manager.api.summaries
-import manager.api.swarm
-import manager.api.tokens
-import manager.api.users
-import manager.api.volume_choice
-import manager.api.volume_losses
-import manager.api.volumes
+import manager.api.services.job_runs
+import manager.api.services.start_stop
+import manager.api.stacks.stack_removal
+import manager.api.status.summaries
+import manager.api.volumes.volume_choice
+import manager.api.volumes.volume_losses
+import manager.api.volumes.volumes
 import manager.auth.ca.external
 import manager.auth.oidc.provider
 import manager.controllers.certificates.account
@@ -307,7 +307,7 @@ MESSAGES: dict[str, Any] = {
     "node certificate renewal request": common.identity.requests.RenewCertificateRequest,
     "node certificate response": common.identity.requests.CertificateResponse,
     "manager start message": common.identity.manager_start.ManagerStartParams,
-    "manager idle status": manager.api.swarm.LegacyIdleStatus,
+    "manager idle status": manager.api.cluster.swarm.LegacyIdleStatus,
     "cluster restore request": common.protocol.cluster_backup.PrepareRestoreRequest,
     "cluster backup save request": common.protocol.cluster_recovery.SaveBackupRequest,
     "cluster backup save response": common.protocol.cluster_recovery.SaveBackupResponse,
@@ -444,15 +444,15 @@ API: dict[str, Any] = {
     "repin request": common.protocol.slot_pins.RepinRequest,
     "repin result": common.protocol.slot_pins.RepinResult,
     "shared paths request": common.protocol.slot_pins.SharedPathsRequest,
-    "volume choice request": manager.api.volume_choice.ChooseVolumeRequest,
-    "services start request": manager.api.start_stop.StartServicesRequest,
-    "services stop request": manager.api.start_stop.StopServicesRequest,
+    "volume choice request": manager.api.volumes.volume_choice.ChooseVolumeRequest,
+    "services start request": manager.api.services.start_stop.StartServicesRequest,
+    "services stop request": manager.api.services.start_stop.StopServicesRequest,
     "preview group request": manager.api.previews.PreviewGroupRequest,
     "preview defaults label": manager.validation.preview_limits._AppliedDefaults,
-    "stack removal request": manager.api.stack_removal.StackRemovalRequest,
-    "volume move request": manager.api.volumes.MoveVolumeRequest,
-    "volume revert request": manager.api.volume_losses.RevertVolumeRequest,
-    "volume settings request": manager.api.volumes.VolumeSettingsRequest,
+    "stack removal request": manager.api.stacks.stack_removal.StackRemovalRequest,
+    "volume move request": manager.api.volumes.volumes.MoveVolumeRequest,
+    "volume revert request": manager.api.volumes.volume_losses.RevertVolumeRequest,
+    "volume settings request": manager.api.volumes.volumes.VolumeSettingsRequest,
     "cluster backup schedule request": common.protocol.cluster_recovery.SetBackupScheduleRequest,
     "cluster backup schedule": common.protocol.cluster_recovery.BackupScheduleResponse,
     "cluster recovery request": common.protocol.cluster_recovery.RecoverRequest,
@@ -474,18 +474,18 @@ API: dict[str, Any] = {
     "join tokens": common.model.node.JoinTokens,
     "store migration request": manager.recovery.migration.endpoints.MigrateStoreRequest,
     "encryption request": manager.api.data_path.encryption.EncryptionRequest,
-    "rebalance request": manager.api.balance.RebalanceRequest,
-    "job run request": manager.api.job_runs.RunJobRequest,
+    "rebalance request": manager.api.cluster.balance.RebalanceRequest,
+    "job run request": manager.api.services.job_runs.RunJobRequest,
     "stack plan": manager.stacks.plans.plan.DeployPlan,
-    "watched node": manager.api.summaries.NodeSummary,
-    "watched service": manager.api.summaries.ServiceSummary,
-    "watched task": manager.api.summaries.TaskSummary,
-    "watched stack": manager.api.summaries.StackSummary,
-    "user create request": manager.api.users.CreateUserRequest,
-    "user update request": manager.api.users.UpdateUserRequest,
-    "user credential request": manager.api.users.IssueCredentialRequest,
-    "user credential response": manager.api.users.IssuedCredential,
-    "token create request": manager.api.tokens.CreateTokenRequest,
+    "watched node": manager.api.status.summaries.NodeSummary,
+    "watched service": manager.api.status.summaries.ServiceSummary,
+    "watched task": manager.api.status.summaries.TaskSummary,
+    "watched stack": manager.api.status.summaries.StackSummary,
+    "user create request": manager.api.access.users.CreateUserRequest,
+    "user update request": manager.api.access.users.UpdateUserRequest,
+    "user credential request": manager.api.access.users.IssueCredentialRequest,
+    "user credential response": manager.api.access.users.IssuedCredential,
+    "token create request": manager.api.access.tokens.CreateTokenRequest,
     "OIDC provider response": common.protocol.users_api.OidcProviderInfo,
     "OIDC sign-in request": common.protocol.users_api.SignInRequest,
     "OIDC sign-in response": common.protocol.users_api.SignInResponse,

@@ -25,7 +25,7 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol import wire
 from common.protocol.assignment_journal import merge_assignments
 from common.template.functions import DOCKER_FUNCTIONS
-from manager.api import events, watch
+from manager.api.status import events, watch
 from manager.metrics import MetricsEndpoint
 from manager.stacks.removal import teardown
 from manager.state import lookup

@@ -20,7 +20,7 @@ from common.responses.cluster import StoreLocationJson
 from common.responses.plans import Plan
 from common.responses.project_files import FileCheckJson
 from common.responses.status import RestartsJson
-from manager.api.users import IssuedCredential
+from manager.api.access.users import IssuedCredential
 from manager.stacks.plans.plan import DeployPlan
 from manager.state.status.recent_restarts import RecentRestarts
 from worker.api.backup_targets import BackupTargetCreatedResponse, BackupTargetSummary

@@ -19,7 +19,7 @@ _READ_JSON_CALL = re.compile(r"\bread_(?:compressed_)?json\(\s*request,\s*([\w.]
 # Handlers that receive their request type as a variable, and the types with lists or maps that it can hold.
 _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
     ("manager.api.secrets_configs", "self.spec"): (SecretSpec, ConfigSpec),
-    ("manager.api.registry", "kind"): (
+    ("manager.api.images.registry", "kind"): (
         registry_api.PutManifest,
         registry_api.StoredBlobsReport,
         registry_api.CheckBlobReplication,

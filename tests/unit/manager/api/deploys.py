@@ -9,7 +9,7 @@ from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Node, NodeDescription, Task, TaskState
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.node import NodeStatus
-from manager.api.stacks import PATH as STACKS_PATH
+from manager.api.stacks.stacks import PATH as STACKS_PATH
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 

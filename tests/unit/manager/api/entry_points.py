@@ -26,7 +26,7 @@ from common.model import (
     UserSpec,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from manager.api import stacks
+from manager.api.stacks import stacks
 from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL

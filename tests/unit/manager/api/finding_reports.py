@@ -13,9 +13,9 @@ from common.model import Node, Receiver, ReceiverSpec, Task, TaskState, TaskStat
 from common.model.volume_placement import VolumePlacementSpec
 from common.protocol import wire
 from common.protocol.checkup import CLUSTER_CHECKUP_PATH
-from manager.api import web_doctor
 from manager.api.data_path.findings import DATA_PATH
-from manager.api.status import PATH
+from manager.api.status.status import PATH
+from manager.api.web import web_doctor
 from manager.controllers.notifications.notifier import AlertRecorder
 from manager.findings.finder import create_finder
 from manager.findings.finding import Category, Kind

@@ -14,7 +14,7 @@ from common.errors import Forbidden, NotFound
 from common.model import RegistryManifest, Service, User, UserSpec, WebRoute
 from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
-from manager.api.web import PATH as WEB
+from manager.api.web.web import PATH as WEB
 from manager.loops.rollback import UpdateFailure, roll_back_service
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.admission import admit_job_run

@@ -1,6 +1,6 @@
 """Tests the rebalancing API."""
 
-from manager.api.balance import PATH
+from manager.api.cluster.balance import PATH
 from tests.unit.manager.api.api import Api
 
 

@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, TaskStatus
-from manager.api.events import events_for_store_change
-from manager.api.summaries import summarize_service
+from manager.api.status.events import events_for_store_change
+from manager.api.status.summaries import summarize_service
 from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.state.tasks.canary import promote_canary
 from manager.store.base import ObjectChange, PutObject

@@ -41,7 +41,7 @@ from common.protocol.checkup import (
 )
 from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 from common.protocol.wire import NetworkReport
-from manager.api.doctor import check_peer_ports, findings_from_report
+from manager.api.status.doctor import check_peer_ports, findings_from_report
 from manager.findings.finding import Kind
 from manager.store.base import PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog

@@ -35,8 +35,8 @@ from common.model import (
 from common.model.feature_gates import STACK_VARIABLES, SUPPORTED_FEATURES
 from common.model.node import EngineDescription, ManagerStatus, NodeStatus
 from common.model.stack import StackSpec
-from manager.api.downgrade import PATH as FORGET
-from manager.api.events import events_for_store_change
+from manager.api.cluster.downgrade import PATH as FORGET
+from manager.api.status.events import events_for_store_change
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.state.vault import Vault
 from manager.store.base import KINDS, ObjectChange, PutObject

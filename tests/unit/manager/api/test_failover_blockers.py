@@ -10,7 +10,7 @@ from cli.show.status_report import HEIGHT, StatusReport
 from common.model import Service, Task
 from common.project_paths import DATA_PATH, PATH_KIND_LABEL, volume_key
 from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY
-from manager.api.status import PATH as STATUS_PATH
+from manager.api.status.status import PATH as STATUS_PATH
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.deploys import GLOBAL, SHOP, deploy, project, service, start_tasks, workers  # noqa: F401

@@ -12,7 +12,7 @@ from common.errors import NoSpace
 from common.model import Node, Receiver
 from common.protocol import wire
 from common.protocol.checkup import WARNING, DoctorFinding
-from manager.api.status import PATH
+from manager.api.status.status import PATH
 from manager.controllers.notifications import active_alerts
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.notifier import AlertRecorder

@@ -22,9 +22,9 @@ from common.model import (
 from common.model.node import NodeStatus
 from common.model.task import TaskStatus
 from common.protocol import used_ports
-from manager.api.ports import listening_tcp_ports
-from manager.api.stacks import PATH as STACKS
-from manager.api.web import service_urls
+from manager.api.networks.ports import listening_tcp_ports
+from manager.api.stacks.stacks import PATH as STACKS
+from manager.api.web.web import service_urls
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.model import BackupTarget, BackupTargetSpec, Cluster, Service
 from common.model.node import RootCA
-from manager.api.web import PATH
+from manager.api.web.web import PATH
 from manager.store.base import PutObject
 from tests.harness.api_requests import make_service_spec
 from tests.unit.manager.api.api import Api

@@ -5,8 +5,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.model import ContainerStatus, Service, Task, TaskState, TaskStatus
-from manager.api.events import events_for_store_change
-from manager.api.summaries import summarize_service
+from manager.api.status.events import events_for_store_change
+from manager.api.status.summaries import summarize_service
 from manager.controllers.notifications.alert_rules import alert_resolution_message
 from manager.store.base import ObjectChange, PutObject
 from tests.harness.api_requests import JOB, create_and_settle, current_service_version, make_service_spec

@@ -9,7 +9,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.errors import InvalidArgument
 from common.model import ContainerSpec, Service, ServiceSpec, Task, TaskSpec, TaskState, TaskStatus
 from common.model.task import ContainerStatus
-from manager.api.locate import resolve_task
+from manager.api.services.locate import resolve_task
 from manager.state.scoped_view import StackScopedView
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog

@@ -7,8 +7,8 @@ import pytest
 
 from common.errors import ShoalError, Unavailable
 from common.protocol.wire import LogChunk, LogRequest
-from manager.api import log_reader
-from manager.api.log_reader import Line, TaskLogReader
+from manager.api.logs import log_reader
+from manager.api.logs.log_reader import Line, TaskLogReader
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 LOG = [(START + timedelta(seconds=number // 2), 1, b"%d\n" % number) for number in range(9)]  # two lines per timestamp

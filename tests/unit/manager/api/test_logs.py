@@ -8,7 +8,7 @@ from typing import cast
 
 from common.model import Task, TaskState, TaskStatus
 from common.protocol.wire import LogChunk, LogRequest
-from manager.api.merged_logs import MergedTaskLogs
+from manager.api.logs.merged_logs import MergedTaskLogs
 from manager.context import Context
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog

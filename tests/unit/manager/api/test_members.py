@@ -7,7 +7,7 @@ import pytest
 from common.errors import Conflict, InvalidArgument
 from common.model import Node, NodeSpec
 from common.model.node import ManagerStatus
-from manager.api.nodes import check_demotion
+from manager.api.cluster.nodes import check_demotion
 from manager.controllers.members import DEFAULT_REPLACE_AFTER, MemberLiveness, manager_status_updates, members_to_remove
 from manager.store.raft.membership import ConsensusMember
 

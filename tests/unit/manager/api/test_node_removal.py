@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Cluster, Node, NodeSpec, NodeStatus
 from common.protocol.wire import LOAD_BALANCER_NOTICE_TIME, LoadReport
-from manager.api import nodes
+from manager.api.cluster import nodes
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api

@@ -23,7 +23,7 @@ from common.model import (
 from common.model.service import Placement, Schedule, ServiceMode
 from common.model.shared import Driver, Mount, VolumeOptions
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, NodeStopImpact
-from manager.api.ok_to_stop import CHECKS, ClusterCheckInput
+from manager.api.cluster.ok_to_stop import CHECKS, ClusterCheckInput
 from manager.store.base import PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

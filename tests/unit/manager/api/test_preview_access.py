@@ -11,7 +11,7 @@ from common.errors import Forbidden
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.protocol import registry_api, users_api
 from common.protocol.wire import ArchiveSelector
-from manager.api.registry import _view_for_push
+from manager.api.images.registry import _view_for_push
 from manager.state.scoped_view import SHARED_LABEL, StackOwnership
 from tests.harness.api_requests import ALICE, STACKS, forwarded_headers
 from tests.unit.manager.api.api import Api

@@ -17,7 +17,7 @@ from common.model import (
     VolumePlacement,
 )
 from common.protocol.checkup import STOP_IMPACT_PATH
-from manager.api.status import PATH
+from manager.api.status.status import PATH
 from manager.controllers.notifications.alert_rules import alert_resolution_message, build_alerts
 from manager.controllers.notifications.notifier import AlertRecorder
 from manager.findings.finding import Category, Finding, Kind, SubjectType

@@ -15,7 +15,7 @@ from common.model import ClusterCredentials, Service, Task, TaskState
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
-from manager.api.events import events_for_store_change
+from manager.api.status.events import events_for_store_change
 from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.controllers.registry_credentials.endpoints import PATH

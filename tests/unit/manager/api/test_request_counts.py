@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from cli.show.request_counts import format_request_counts
 from common.model import Node, NodeStatus, Stack, Task, TaskState, TaskStatus
 from common.protocol.wire import LoadReport, RequestTotals
-from manager.api.status import PATH
+from manager.api.status.status import PATH
 from manager.controllers.requests.releases import ReleaseCountController
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.dispatcher.request_counts import count_requests

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.model import Node, NodeDescription, NodeStatus, Service, Task, TaskState, TaskStatus
 from common.model.feature_gates import SUPPORTED_FEATURES
 from common.protocol.wire import LoadReport, RequestCounts
-from manager.api.status import PATH
+from manager.api.status.status import PATH
 from manager.controllers.requests.controller import RequestFailureController
 from manager.controllers.requests.decision import judge_route
 from manager.controllers.runner import ONLY_KEY

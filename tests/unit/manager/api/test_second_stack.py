@@ -7,7 +7,7 @@ import pytest
 
 from common.compose.names import STACK_LABEL
 from common.model import Config, Network, Secret
-from manager.api.stacks import PATH as STACKS_PATH
+from manager.api.stacks.stacks import PATH as STACKS_PATH
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.deploys import GLOBAL, SHOP, deploy, project, service, workers  # noqa: F401
 

@@ -11,7 +11,7 @@ import pytest
 from common.model import Service, Task
 from common.protocol.wire import Assignments
 from common.text.image_reference import parse_reference
-from manager.api import registry_auth
+from manager.api.images import registry_auth
 from manager.dispatcher.registry_auth import unseal_service_credentials
 from tests.unit.manager.api.api import Api, open_manager_api
 from worker.agent.images import select_pull_credentials

@@ -750,5 +750,5 @@ async def test_list_built_in_a_thread_equals_inline_list(manager: Api, monkeypat
     await manager.post("/services/create", {"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}})
     await manager.settle()
     inline = await manager.get("/services", status="true")
-    monkeypatch.setattr("manager.api.services.MAX_INLINE_SERVICES", 0)
+    monkeypatch.setattr("manager.api.services.services.MAX_INLINE_SERVICES", 0)
     assert await manager.get("/services", status="true") == inline

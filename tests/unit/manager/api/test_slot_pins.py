@@ -11,7 +11,7 @@ from common.project_paths import CONFIG_FILE, DATA_PATH, PATH_KIND_LABEL, volume
 from common.projectfiles.deployed import PATH_KEY
 from common.protocol.node_data import NODE_DATA_PATH
 from common.protocol.slot_pins import PINS_PATH
-from manager.api.volumes import PATH as VOLUMES_PATH
+from manager.api.volumes.volumes import PATH as VOLUMES_PATH
 from manager.findings.finding import Kind
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import ALICE, forwarded_headers

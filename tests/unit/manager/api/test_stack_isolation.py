@@ -34,7 +34,10 @@ from common.model import (
 from common.net.tunnel_api import LOCATE_PATH
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.protocol import registry_api
-from manager.api import networks, nodes, secrets_configs, services, tasks
+from manager.api import secrets_configs
+from manager.api.cluster import nodes
+from manager.api.networks import networks
+from manager.api.services import services, tasks
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.state.scoped_view import SHARED_LABEL
 from tests.harness.api_requests import ALICE, BOB, STACKS, deploy_request, forwarded_headers, project

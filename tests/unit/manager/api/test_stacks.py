@@ -21,7 +21,7 @@ from common.model import (
     TaskStatus,
     Volume,
 )
-from manager.api import stacks
+from manager.api.stacks import stacks
 from manager.stacks import revisions
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import DIGEST, STACKS, deploy_request, deploy_stack, project, shop_request

@@ -28,9 +28,9 @@ from common.model import (
 from common.model.service import JobRun
 from common.model.task import UNHEALTHY_ERROR, ClosedPorts, NetworkUse
 from common.model.volume_placement import BackupSchedule, VolumePlacementSpec
-from manager.api import web
-from manager.api.status import PATH
-from manager.api.summaries import summarize_service
+from manager.api.status.status import PATH
+from manager.api.status.summaries import summarize_service
+from manager.api.web import web
 from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
 from manager.dispatcher.volume_states import volume_placement_changes
 from manager.findings.finding import Kind

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from common.model import Task, TaskState, TaskStatus
 from common.reasons import Reason
-from manager.api.status import PATH
-from manager.api.summaries import summarize_service
+from manager.api.status.status import PATH
+from manager.api.status.summaries import summarize_service
 from manager.state.services.health import HEALTHY
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project

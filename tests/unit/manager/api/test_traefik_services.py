@@ -8,7 +8,7 @@ from common.auth.redaction import without_secrets
 from common.compose.names import STACK_LABEL
 from common.model import Service, User
 from common.web.service_routes import explicit_web_routes
-from manager.api.web import PATH
+from manager.api.web.web import PATH
 from manager.store.base import DeleteObject
 from tests.harness.api_requests import STACKS
 from tests.unit.manager.api.deploys import deploy, start_tasks

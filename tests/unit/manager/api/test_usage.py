@@ -13,7 +13,7 @@ from common.compose.names import STACK_LABEL
 from common.model import Service, ServiceSpec
 from common.protocol.wire import Usage
 from manager.api.server import create_local_app
-from manager.api.usage import PATH, UsageHistoryApi
+from manager.api.status.usage import PATH, UsageHistoryApi
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.dispatcher.usage.points import SAMPLE_INTERVAL, UsagePoint

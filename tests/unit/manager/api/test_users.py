@@ -10,9 +10,9 @@ from cryptography import x509
 from common.identity import requests
 from common.model import User
 from common.protocol import users_api
+from manager.api.access.users import PATH
 from manager.api.routes import routes
 from manager.api.server import create_local_app
-from manager.api.users import PATH
 from manager.state.access.user_credentials import iter_credentials
 from tests.harness.manager import CLUSTER, Manager, manager
 from tests.unit.manager.api.api import Api

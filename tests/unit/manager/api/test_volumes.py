@@ -22,8 +22,8 @@ from common.model import (
     VolumeState,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from manager.api.events import events_for_store_change
-from manager.api.volumes import PATH
+from manager.api.status.events import events_for_store_change
+from manager.api.volumes.volumes import PATH
 from manager.findings.volumes import volume_findings
 from manager.state.volumes.volumes import desired_placement_spec
 from manager.store.base import ObjectChange, PutObject, StoreView

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.model import ContainerStatus, Node, Task, TaskState, TaskStatus
 from common.model.task import RESTARTING_MESSAGE
-from manager.api import watch
+from manager.api.status import watch
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project
 from tests.unit.manager.api.api import NODE, Api

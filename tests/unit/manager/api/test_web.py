@@ -23,7 +23,7 @@ from common.model import (
     WebRoute,
 )
 from common.model.web import ProxyListenConfig
-from manager.api.web import PATH
+from manager.api.web.web import PATH
 from manager.controllers.certificates.persistence import BINDING_KEY_SEAL_ID, DNS_SETTINGS_SEAL_ID
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.findings.finder import create_finder

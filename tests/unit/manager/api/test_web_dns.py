@@ -14,7 +14,7 @@ from common.model import Cluster, Node, NodeDescription, NodeStatus, Service, Se
 from common.net.local_addresses import is_link_local_or_unspecified
 from common.protocol.checkup import ERROR, UNKNOWN, WARNING
 from common.web.service_routes import CLUSTER_PROBE_PATH
-from manager.api import web_doctor
+from manager.api.web import web_doctor
 from manager.store.base import PutObject, StoreView
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

@@ -8,7 +8,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY, Caller
 from common.model import Node, Service
 from common.protocol.wire import LoadReport, NotableRequest, RouteSample
-from manager.api.web_history import HISTORY_PATH, REQUESTS_PATH
+from manager.api.status.web_history import HISTORY_PATH, REQUESTS_PATH
 from manager.dispatcher.remote.managers import LoadRequests
 from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS, deploy_request, project

@@ -1,0 +1,1 @@
+"""Serves users, tokens, sign-in and the audit log."""

@@ -1,0 +1,198 @@
+"""OIDC sign-in. Sessions are refreshed with the provider while in use, so that changes to a user's access take effect."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+
+import structlog
+from aiohttp import web
+from msgspec.structs import replace
+from yarl import URL
+
+from common.api import http
+from common.auth.oidc_groups import parse_group_mapping, role_for_groups
+from common.errors import Conflict, Forbidden, ShoalError, Unauthorized, Unavailable
+from common.identity.certificate import parse_pem_bundle
+from common.identity.tls import PeerIdentity
+from common.ids import random_object_id
+from common.model import Token, User, UserSpec
+from common.model.user import DASHBOARD, LOGIN
+from common.protocol import users_api
+from common.settings import DaemonSettings
+from manager.api.access.users import require_cluster_with_ca
+from manager.auth.ca.authority import issue_certificate
+from manager.auth.oidc.provider import OidcIdentity, OidcProvider
+from manager.context import Context
+from manager.state.access import user_credentials
+from manager.store.base import Change, PutObject, StoreView
+
+MAX_CONCURRENT_REQUESTS = 8  # concurrent requests to the provider
+CERTIFICATE_LIFETIME = timedelta(days=30)  # upper limit for a session that is in regular use
+_USERNAME_PATTERN = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,99}")
+log = structlog.get_logger()
+
+
+class OidcApi:
+    def __init__(self, context: Context, settings: DaemonSettings) -> None:
+        self._context = context
+        self._provider = OidcProvider(settings) if settings.oidc_issuer else None
+        self._group_grants = [*map(parse_group_mapping, settings.oidc_groups)]
+        self._request_slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get(users_api.PROVIDER_PATH, self.get_provider),
+            web.post(users_api.PROVIDER_PATH, self.sign_in),
+            web.post(users_api.CREDENTIAL_USE_PATH, self.record_credential_use),
+        ]
+
+    async def get_provider(self, _: web.Request) -> web.Response:
+        if self._provider is None:
+            return http.json_response(users_api.OidcProviderInfo())
+        name = URL(self._provider.issuer).host or ""
+        return http.json_response(users_api.OidcProviderInfo(await self._provider.authorization_url(), name))
+
+    async def sign_in(self, request: web.Request) -> web.Response:
+        body = await http.read_json(request, users_api.SignInRequest)
+        if self._provider is None:
+            raise Unavailable("single sign-on is not configured on this manager: start shoald with --oidc-issuer")
+        async with self._request_slots:
+            identity = await self._provider.redeem_code(body.code, body.verifier, body.redirect, body.nonce)
+        user = self._resolve_user(self._context.store.view(), identity, random_object_id())
+        session, response = await self._issue_session(user, body, identity)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            current = self._resolve_user(view, identity, user.id)
+            if current.id != user.id and body.csr:
+                raise Conflict("this user was created by a concurrent sign-in: try again")
+            sealed = self._seal_refresh_token(current, identity)
+            return [
+                PutObject(
+                    user_credentials.with_login_session(current, replace(session, refresh=sealed), datetime.now(UTC))
+                )
+            ], None
+
+        await self._context.transact(build)
+        log.info("user signed in", user=user.spec.name, role=user.spec.role, by=session.kind)
+        return http.json_response(response)
+
+    async def _issue_session(
+        self, user: User, body: users_api.SignInRequest, identity: OidcIdentity
+    ) -> tuple[Token, users_api.SignInResponse]:
+        now, token, certificate = datetime.now(UTC), "", ""
+        if body.csr:
+            cluster = require_cluster_with_ca(self._context.store.view())
+            holder = PeerIdentity(user.id, users_api.USER_OU, cluster.id)
+            certificate = await issue_certificate(cluster, self._context.vault, body.csr, holder, CERTIFICATE_LIFETIME)
+            digest = users_api.credential_digest(parse_pem_bundle(certificate)[0])
+        else:
+            token = users_api.new_user_token()
+            digest = users_api.credential_digest(token.encode())
+        kind = LOGIN if body.csr else DASHBOARD
+        session = Token(
+            digest=digest,
+            expires_at=now + user_credentials.SESSION_LIFETIME,
+            last_used_at=now,
+            kind=kind,
+            created_at=now,
+        )
+        return session, users_api.SignInResponse(user.spec.name, token, certificate)
+
+    def _resolve_user(self, view: StoreView, identity: OidcIdentity, id: str) -> User:
+        """Return the user record as it should be after sign-in. `id` is used for a first-time user. Raises Forbidden, Conflict."""
+        assert self._provider is not None
+        access = role_for_groups(self._group_grants, identity.groups)
+        if access is None:
+            groups = ", ".join(identity.groups[:20]) or "none"
+            raise Forbidden(
+                f"access denied for {identity.name}: --oidc-groups maps none of the user's groups to a role (groups: {groups})"
+            )
+        role, stacks = access
+        for user in view.all(User):
+            if (user.issuer, user.subject) == (self._provider.issuer, identity.subject):
+                return replace(user, spec=replace(user.spec, role=role, stacks=stacks))
+        name = identity.name.lower()
+        if not _USERNAME_PATTERN.fullmatch(name):
+            raise Forbidden(f"invalid user name {identity.name!r}: choose another claim with --oidc-name-claim")
+        if view.find(User, "name", name):
+            raise Conflict(
+                f"user name {name} is already taken: an admin must remove that user or choose another --oidc-name-claim"
+            )
+        spec = UserSpec(name=name, role=role, stacks=stacks)
+        return User(id=id, spec=spec, issuer=self._provider.issuer, subject=identity.subject)
+
+    def _seal_refresh_token(self, user: User, identity: OidcIdentity) -> bytes:
+        return self._context.vault.seal(user.id, identity.refresh.encode()) if identity.refresh else b""
+
+    # -- session refresh
+
+    async def record_credential_use(self, request: web.Request) -> web.Response:
+        """Record that credentials were used, and refresh their sessions.
+
+        Only the manager that commits this record contacts the provider, so each use causes one refresh.
+        """
+        report = await http.read_json(request, users_api.CredentialUseReport)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
+            users = [(user, digests) for id, digests in report.digests.items() if (user := view.get(User, id))]
+            changed = [
+                (user, user_credentials.record_credential_use(user, digests, datetime.now(UTC)))
+                for user, digests in users
+            ]
+            to_renew = [
+                (after, token)
+                for before, after in changed
+                for token in after.tokens
+                if token.refresh and token not in before.tokens
+            ]
+            return [PutObject(after) for before, after in changed if after is not before], to_renew
+
+        sessions = await self._context.transact(build)
+        await asyncio.gather(*(self._refresh_session(user, token) for user, token in sessions))
+        return http.empty_response()
+
+    async def _refresh_session(self, user: User, session: Token) -> None:
+        """Refresh a session with the provider. The resulting role applies to all of the user's sessions."""
+        if self._provider is None or user.issuer != self._provider.issuer:
+            return
+        try:
+            refresh = self._context.vault.unseal(user.id, session.refresh).decode()
+            async with self._request_slots:
+                identity = await self._provider.refresh_identity(refresh, user.subject)
+            await self._context.transact(
+                lambda view: (self._extend_session(view, user.id, session.digest, identity), None)
+            )
+        except (Unauthorized, Forbidden) as error:
+            log.info("session revoked", user=user.spec.name, reason=error.message)
+            revoke_all = isinstance(error, Forbidden)
+            await self._context.transact(
+                lambda view: (_revoke_sessions(view, user.id, session.digest, revoke_all), None)
+            )
+        except ShoalError as error:
+            log.warning("failed to refresh session", user=user.spec.name, reason=error.message)
+
+    def _extend_session(self, view: StoreView, id: str, digest: bytes, identity: OidcIdentity) -> list[Change]:
+        """Return the changes that extend a session and update the user's role. Raises Forbidden if the user no longer has a role."""
+        if view.get(User, id) is None:
+            return []
+        user, until = self._resolve_user(view, identity, id), datetime.now(UTC) + user_credentials.SESSION_LIFETIME
+        sealed = self._seal_refresh_token(user, identity)
+        tokens = [replace(t, expires_at=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
+        return [PutObject(replace(user, tokens=tokens))]
+
+
+def _revoke_sessions(view: StoreView, id: str, digest: bytes, revoke_all: bool) -> list[Change]:
+    """Return the changes that revoke one session. `revoke_all` revokes every session, for a user who has lost all roles."""
+    user = view.get(User, id)
+    if user is None:
+        return []
+    return [
+        PutObject(
+            replace(user, tokens=[])
+            if revoke_all
+            else user_credentials.revoke_credential(user, digest, datetime.now(UTC))
+        )
+    ]

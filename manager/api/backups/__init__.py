@@ -1,0 +1,1 @@
+"""Serves backup targets and the cluster's backup schedule."""

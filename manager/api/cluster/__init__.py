@@ -1,0 +1,1 @@
+"""Serves the swarm, its CA and its nodes."""

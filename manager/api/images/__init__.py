@@ -1,0 +1,1 @@
+"""Serves the cluster registry's metadata, and stores registry credentials."""

@@ -1,0 +1,1 @@
+"""Reads and merges the logs of tasks."""

@@ -1,0 +1,1 @@
+"""Serves overlay networks, and finds the ports in use."""

@@ -1,0 +1,1 @@
+"""Serves services and their tasks."""

@@ -1,0 +1,1 @@
+"""Serves the endpoints that deploy, configure and remove stacks."""

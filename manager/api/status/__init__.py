@@ -1,0 +1,1 @@
+"""Serves the cluster's status, events and usage history."""

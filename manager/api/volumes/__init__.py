@@ -1,0 +1,1 @@
+"""Serves the endpoints that list, move, restore and remove volumes."""

@@ -1,0 +1,109 @@
+"""Serves the endpoint through which a user decides which node has a volume's current data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from aiohttp import web
+
+from common.api import http
+from common.errors import Conflict, NotFound
+from common.model import EPOCH, Node, Task, TaskState, VolumePlacement, VolumeState
+from common.model.base import EngineSpec
+from common.model.volume_copy import DELETED, VOLUME, select_primary_copy
+from manager.api.base import Endpoints
+from manager.api.volumes.volumes import PATH
+from manager.state.lookup import node_name, require_object, service_name
+from manager.state.volumes.volume_lineage import choose_volume_data, copies_on_node, find_reported_copies
+from manager.state.volumes.volume_losses import record_volume_loss
+from manager.state.volumes.volumes import (
+    assign_volume_primary,
+    describe_nodes,
+    find_volume_conflict,
+    find_volume_placement,
+    is_node_ready,
+    is_primary_available,
+    task_mounts_volume,
+)
+from manager.store.base import Change, PutObject, StoreView
+
+
+class ChooseVolumeRequest(EngineSpec, frozen=True, kw_only=True):
+    """Selects the data on `node`, a name or an ID. `empty` is required if that node has none."""
+
+    node: str
+    empty: bool = False
+
+
+class VolumeChoiceApi(Endpoints):
+    def routes(self) -> list[web.RouteDef]:
+        return [web.post(f"{PATH}/{{name}}/choose", self.choose)]
+
+    async def choose(self, request: web.Request) -> web.Response:
+        body, name = await http.read_json(request, ChooseVolumeRequest), request.match_info["name"]
+        return await self._commit_and_respond(lambda view: (choose_volume(view, name, body), None))
+
+
+def choose_volume(view: StoreView, name: str, request: ChooseVolumeRequest) -> Sequence[Change]:
+    """Return the changes that make a node the volume's primary without copying any data. Raises NotFound, Conflict."""
+    node, placement = require_object(view, Node, request.node), find_volume_placement(view, name)
+    if placement is None and not find_reported_copies(view, name):
+        raise NotFound(f"no such volume: {name}", ("volume", name))
+    _check_node_data(view, name, node, request.empty)
+    if placement is not None and is_primary_available(view, placement) and not find_volume_conflict(view, name):
+        if placement.primary == node.id:
+            return []
+        _check_can_leave_primary(view, placement, node)
+    if placement is None:
+        placement = assign_volume_primary(view, name, node.id)
+        assert placement is not None
+    elif _abandons_data(placement, node):
+        taken_at = placement.states.get(node.id, VolumeState()).taken_at if not request.empty else EPOCH
+        placement = record_volume_loss(view, placement, f"a user chose node {node_name(node)}", taken_at)
+    return [PutObject(choose_volume_data(view, placement, node.id))]
+
+
+def _check_node_data(view: StoreView, name: str, node: Node, empty: bool) -> None:
+    if node.status.state != "ready":
+        raise Conflict(
+            f"node {node_name(node)} is {node.status.state}: start it, or choose another node", ("node", node.id)
+        )
+    placement = find_volume_placement(view, name)
+    has_data = any(copy.kind != DELETED and not copy.empty for copy in copies_on_node(node, name)) or bool(
+        node.description.volume_copies is None and placement and placement.states.get(node.id, VolumeState()).epoch
+    )
+    if has_data and empty:
+        raise Conflict(
+            f"node {node_name(node)} has data of volume {name}: omit --empty to use it, or choose another node",
+            ("volume", name),
+        )
+    if not has_data and not empty:
+        holders = {reported.node.id for reported in find_reported_copies(view, name) if not reported.copy.empty}
+        alternative = f"choose {describe_nodes(view, holders)}, or " if holders else ""
+        raise Conflict(
+            f"node {node_name(node)} has no data of volume {name}: {alternative}pass --empty to start without data",
+            ("volume", name),
+        )
+
+
+def _check_can_leave_primary(view: StoreView, placement: VolumePlacement, node: Node) -> None:
+    """Raise Conflict if an intact primary would be replaced by its own replica, or while tasks use it."""
+    name = placement.spec.name
+    if not any(copy.kind == VOLUME and not copy.empty for copy in copies_on_node(node, name)):
+        raise Conflict(
+            f"volume {name} is intact on {describe_nodes(view, (placement.primary,))}: to keep its data, use "
+            f"`shoal volume move {name} {node_name(node)}`",
+            ("volume", name),
+        )
+    for task in view.find(Task, "node", placement.primary) if is_node_ready(view, placement.primary) else ():
+        if task.status.state is TaskState.RUNNING and task_mounts_volume(view, task, name):
+            raise Conflict(
+                f"volume {name} is in use by service {service_name(view, task.service_id)}: stop it first",
+                ("volume", name),
+            )
+
+
+def _abandons_data(placement: VolumePlacement, node: Node) -> bool:
+    """Return whether the node holds anything other than the volume that the placement refers to."""
+    copy = select_primary_copy(placement, copies_on_node(node, placement.spec.name))
+    return copy is None or copy.kind != VOLUME or copy.epoch < placement.epoch

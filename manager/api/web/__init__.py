@@ -1,0 +1,1 @@
+"""Serves routes, their settings and their checks."""
