@@ -27,7 +27,7 @@ from common.model import (
 )
 from common.model.service import Placement
 from manager.loops.driver import build_next_batch
-from manager.loops.scheduler import Scheduler
+from manager.loops.tasks.scheduler import Scheduler
 from manager.loops.workqueue import ReconcileQueue
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog

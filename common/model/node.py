@@ -252,7 +252,7 @@ class Node(Object, frozen=True, kw_only=True):
       (manager/api/networks/attachments.py).
     - `attachments`: the node's own addresses, set by the allocator. Published ports use them to reach tasks on other nodes.
     - `was_manager`, `demoted_at`: let a lagging manager distinguish a demotion from a promotion that it has not seen yet
-      (manager/loops/roles.py).
+      (manager/loops/cluster/roles.py).
     - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/cluster/ca.py).
     - `instance`: identifies the daemon process of the last session. A change may mean that another machine has the same identity.
     - `respecified_at`: the object version on which the last user change to `spec` was based.
@@ -365,7 +365,7 @@ class Cluster(Object, frozen=True, kw_only=True):
 
     - `implicit`: the cluster was created on first start, not by `swarm init`, which therefore still succeeds once.
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
-      (manager/loops/key_rotation.py). Only managers hold the keys themselves.
+      (manager/loops/cluster/key_rotation.py). Only managers hold the keys themselves.
     - `data_path_encryption`, `default_ipv6`: overlay networks inherit these (manager/state/networks/network_defaults.py).
     - `ingress_fallback_subnets`: used if the nodes route all of `default_addr_pool`. Empty if the user has chosen that pool.
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.

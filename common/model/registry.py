@@ -86,7 +86,7 @@ class RegistryContent(Object, frozen=True, kw_only=True):
     """Tracks the replicas of one piece of content across all repositories. The ID is its sha256 digest.
 
     `holders` are the nodes that reported storing it durably. `assigned_nodes` are the nodes that should store it
-    (manager/loops/blob_replication.py).
+    (manager/loops/images/blob_replication.py).
     """
 
     size: int

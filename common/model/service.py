@@ -412,7 +412,7 @@ class ServiceSpec(Spec, frozen=True, kw_only=True):
     - `depends_on`: what new tasks wait for on the first start and on updates (manager/state/services/dependencies.py).
     - `confined`: fields that Docker's clients do not show may have been set by a user with the deploy role.
     - `web`: its routes. common/web/service_routes.py combines them with those from labels.
-    - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/ordered.py).
+    - `one_by_one`: replicas start in order and stop in reverse order (manager/loops/updates/ordered.py).
     - `canary`: the first phase of an update.
     - `autoscale`: scales replicas with the load (manager/controllers/autoscale).
     - `traefik`: Traefik labels also define routes. Only managers set it, from the cluster setting (manager/validation/normalization.py).
@@ -585,8 +585,8 @@ class Service(Object, frozen=True, kw_only=True):
     - `policy`: read it through `service_policy` (manager/state/services/policy.py).
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `listening_ports`: the ports on which its last working task listened.
-    - `update_gap`: like `listening_ports`, written only by manager/loops/update_gaps.py.
-    - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/slot_hostnames.py).
+    - `update_gap`: like `listening_ports`, written only by manager/loops/updates/update_gaps.py.
+    - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/tasks/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/images/accepted_images.py).
     - `uncopied_volumes`: those that only Docker had at `service create`. They only cause warnings, so an older manager may drop them.

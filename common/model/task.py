@@ -171,11 +171,11 @@ class Task(Object, frozen=True, kw_only=True):
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
     - `consecutive_restarts`: the slot's restarts since one of its tasks last came up; 0 if no task has exited on its own.
-    - `early_completions`: how many of the slot's tasks have exited with 0 since one last stayed up (manager/loops/restart_backoff.py).
+    - `early_completions`: how many of the slot's tasks have exited with 0 since one last stayed up (manager/loops/tasks/restart_backoff.py).
     - `settled_at`: when a rolling update saw this task running and healthy.
-    - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/balance.py).
-    - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/drain_images.py).
-    - `node_wait_reason`: why it stays on a node that is down (manager/loops/node_waits.py).
+    - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/tasks/balance.py).
+    - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/images/drain_images.py).
+    - `node_wait_reason`: why it stays on a node that is down (manager/loops/tasks/node_waits.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
     - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/tasks/stop_reasons.py).
     """

@@ -89,7 +89,7 @@ class TimeoutChange(Spec, frozen=True, kw_only=True):
 
 
 class FailoverWait(Spec, frozen=True, kw_only=True):
-    """Records why a volume whose primary is unreachable has not failed over (manager/loops/failover_decision.py).
+    """Records why a volume whose primary is unreachable has not failed over (manager/loops/volumes/failover_decision.py).
 
     - `timeout`: the longest failover timeout of the colocated volumes, in nanoseconds.
     - `blocker`: why no failover will follow, and what a user can do about it.
@@ -198,13 +198,13 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `failed_targets`: the IDs of the nodes to which a move failed recently. Automatic moves avoid them.
     - `revert_to`: a set-aside volume on the next primary that replaces the current data. It is cleared once that node uses it.
     - `pending_removal`: the volume is being removed from all nodes. `lineage` then moves to `removed_lineage`.
-    - `released`: tasks may start with an empty volume on another node (manager/loops/volume_failover.py).
+    - `released`: tasks may start with an empty volume on another node (manager/loops/volumes/volume_failover.py).
     - `losses`: the unacknowledged data losses, oldest first (manager/state/volumes/volume_losses.py). Nodes receive only their epochs.
     - `former_mounts`: the service key, target and subpath of a project volume's mounts when its stack was last removed.
     - `path_history`, `path_services`: the PathHistory of a project volume whose path was renamed. Nodes do not receive them.
     - `writer_images`: the Docker Official Images that last wrote to it, with their digests. Nodes do not receive them.
     - `backed_up_at`: the start of the last backup that any primary reported. Nodes do not receive it.
-    - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/slot_volume_moves.py).
+    - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/volumes/slot_volume_moves.py).
     - `retired`: that move has ended, and the placement remains only until the other nodes have dropped their copies.
     - `timeout_change`: set until the primary has accepted a shorter `failover_after`.
     - `failover_wait`: set while the primary is unreachable and the volume has not failed over. Nodes do not receive it.

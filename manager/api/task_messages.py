@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from common.model import Node, Service, Task, TaskState, Version, VolumePlacement
 from common.reasons import PORT_WAITS
-from manager.loops.restart_backoff import is_task_start_held, restart_due_at
+from manager.loops.tasks.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.images.image_waits import find_image_wait_status
 from manager.state.networks.port_conflicts import describe_port_conflict
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker

@@ -10,14 +10,14 @@ from common.aio.duties import duty_ledger
 from common.aio.supervise import describe_failure
 from common.model.duty import Duty
 from manager.loops.base import ControlLoop, Requeue
-from manager.loops.blob_replication import BlobGarbageCollector
-from manager.loops.manifest_gc import ManifestGarbageCollector
-from manager.loops.one_offs import OneOffGarbageCollector
-from manager.loops.orphans import OrphanedTaskLoop
+from manager.loops.images.blob_replication import BlobGarbageCollector
+from manager.loops.images.manifest_gc import ManifestGarbageCollector
 from manager.loops.previews import PreviewRemovalLoop
-from manager.loops.reaper import TaskReaper
-from manager.loops.schedules import CronLoop
-from manager.loops.stack_gc import StackGarbageCollector
+from manager.loops.services.one_offs import OneOffGarbageCollector
+from manager.loops.services.schedules import CronLoop
+from manager.loops.stacks.stack_gc import StackGarbageCollector
+from manager.loops.tasks.orphans import OrphanedTaskLoop
+from manager.loops.tasks.reaper import TaskReaper
 from manager.store.base import Change, StoreView
 
 RETRY_DELAY = timedelta(seconds=30)

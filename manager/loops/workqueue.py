@@ -15,7 +15,7 @@ import msgspec
 from common.clock import is_in_future
 from common.model import Task
 from manager.loops.base import ControlLoop, Requeue, TaskEvent, classify_task_change
-from manager.loops.clock_repair import ClockRepairLoop
+from manager.loops.cluster.clock_repair import ClockRepairLoop
 from manager.store.base import Change, CommitEvent, StoreView
 
 MAX_BATCH_KEYS = 256

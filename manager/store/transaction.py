@@ -90,7 +90,7 @@ def _stamp(object: StoredObject, before: StoredObject | None, version: Version, 
     """Set the object's version and timestamps, and share equal values with other objects."""
     created_at = at if before is None else before.created_at
     if created_at > at and EPOCH < object.created_at < created_at:
-        created_at = object.created_at  # corrected by manager/loops/clock_repair.py
+        created_at = object.created_at  # corrected by manager/loops/cluster/clock_repair.py
     if isinstance(object, Task):
         # Decoding creates new strings, while indices and sessions still hold those of the task's earlier versions.
         known = before if isinstance(before, Task) and before.name == object.name else object

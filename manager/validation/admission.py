@@ -211,7 +211,7 @@ def admit_replica_count(service: Service, count: int) -> Service:
 
 
 def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, identity: Caller) -> Service:
-    """Restore an earlier spec, without waiting for dependencies. This is one step of manager/loops/rollback.py."""
+    """Restore an earlier spec, without waiting for dependencies. This is one step of manager/loops/updates/rollback.py."""
     spec = _readmit_spec(view, target, service, identity, keeps_limits=service.fallback is not None)
     check_image_restorable(view, spec, service.spec)
     version = service.fallback.spec_version if service.fallback else None

@@ -27,7 +27,7 @@ from manager.context import Context
 from manager.controllers.members import StandaloneConsensusGroup
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.loops.base import ControlLoop
-from manager.loops.root_rotation import RootCARotationLoop
+from manager.loops.cluster.root_rotation import RootCARotationLoop
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoredObject
 from manager.store.memory_log import InMemoryConsensusLog

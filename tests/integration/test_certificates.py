@@ -35,7 +35,7 @@ from manager.auth.ca import removal
 from manager.auth.ca.authorizer import RAFT_STREAM_PATH, SESSION_PATH
 from manager.auth.ca.rotation import apply_cluster_spec
 from manager.auth.ca.tokens import rotate_join_secrets
-from manager.loops.roles import NodeRoleChangeLoop
+from manager.loops.cluster.roles import NodeRoleChangeLoop
 from tests.harness.identities import RootIssuer
 from tests.harness.manager import CLUSTER, MANAGER_ID, Manager, identity_of, issue_identity, manager
 from tests.harness.ports import free_port

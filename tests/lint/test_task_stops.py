@@ -33,8 +33,8 @@ def test_only_one_function_stops_tasks() -> None:
         "manager/state/tasks/slots.py: _stop_task",
         # These create or start a task.
         "manager/state/tasks/slots.py: new_task",
-        "manager/loops/restart.py: _inherit_restart_history",
-        "manager/loops/restart.py: _start_when_due",
+        "manager/loops/services/restart.py: _inherit_restart_history",
+        "manager/loops/services/restart.py: _start_when_due",
         # This changes only the worker's copy.
         "worker/agent/task_volumes.py: set_desired",
     }, "call shut_down_task or remove_task, which record the reason"

@@ -30,8 +30,8 @@ from common.model.node import NodeResources
 from common.model.shared import Platform
 from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
-from manager.loops.reaper import service_removal_changes
-from manager.loops.rollback import KeepValues
+from manager.loops.tasks.reaper import service_removal_changes
+from manager.loops.updates.rollback import KeepValues
 from manager.loops.workqueue import ReconcileBatch, ReconcileQueue
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.services.stable_version import with_stable_version

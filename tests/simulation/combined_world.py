@@ -40,7 +40,7 @@ from common.model.service import (
 )
 from common.protocol.wire import LoadReport
 from manager.controllers.autoscale.tracker import AutoscaleLoadTracker
-from manager.loops.rollback import roll_back_service
+from manager.loops.updates.rollback import roll_back_service
 from manager.stacks.services.rerun import start_service
 from manager.state.tasks.canary import awaits_approval, promote_canary
 from manager.state.tasks.runs import run_blocked_reason

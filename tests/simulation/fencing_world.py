@@ -28,8 +28,8 @@ from manager.dispatcher.liveness import DEFAULT_GRACE_PERIOD, NodeLiveness
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.dispatcher.volume_placements import volume_placement_for_node
-from manager.loops.failover_decision import LeaderAges
-from manager.loops.volume_failover import VolumePlacementLoop
+from manager.loops.volumes.failover_decision import LeaderAges
+from manager.loops.volumes.volume_failover import VolumePlacementLoop
 from manager.store.base import PutObject, Store
 from manager.store.tables import ObjectTables
 from manager.store.view import LiveStoreView

@@ -6,7 +6,7 @@ import pytest
 from common.model import Network, NetworkSpec, ServiceMode, ServiceSpec, TaskState
 from common.model.network import IPAM, IPAMPool
 from common.model.service import NetworkAttachmentConfig, Replicated
-from manager.loops import allocator
+from manager.loops.networks import allocator
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template
 

@@ -15,7 +15,7 @@ from common.reasons import Reason
 from manager.dispatcher.endpoints import build_service_endpoint, endpoint_id
 from manager.dispatcher.node_assignments import NodeAssignments
 from manager.dispatcher.subscriptions import SubscriptionIndex
-from manager.loops.rollback import roll_back_service
+from manager.loops.updates.rollback import roll_back_service
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
 from manager.state.services.holds import awaits_sole_dependency, find_held_ports

@@ -29,7 +29,7 @@ from common.model.service import (
 )
 from common.model.shared import Mount
 from manager.loops.all import create_control_loops
-from manager.loops.balance import AUTO_REBALANCE_DELAY, MAX_CONCURRENT_MOVES
+from manager.loops.tasks.balance import AUTO_REBALANCE_DELAY, MAX_CONCURRENT_MOVES
 from manager.loops.workqueue import ReconcileQueue
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.usage import NodeLoadCache

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from common.model import Cluster, Node, NodeSpec, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
 from common.protocol.registry_api import StoredBlobsReport
 from manager.loops.base import Requeue
-from manager.loops.blob_replication import BlobReplicationLoop
 from manager.loops.driver import build_next_batch
+from manager.loops.images.blob_replication import BlobReplicationLoop
 from manager.loops.workqueue import ReconcileQueue
 from manager.registry.mutations import record_fetched_blobs
 from manager.state.removal.node_data import describe_data_lost_with_node

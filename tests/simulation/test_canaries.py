@@ -7,7 +7,7 @@ import pytest
 
 from common.model import SECOND, ServiceMode, ServiceSpec, Task, TaskState, UpdateConfig
 from common.model.service import Canary, Dependency, Global, Placement, Replicated, TaskRestartPolicy
-from manager.loops.rollback import roll_back_service
+from manager.loops.updates.rollback import roll_back_service
 from manager.state.services.health import assess_health
 from manager.state.tasks.canary import promote_canary
 from manager.store.base import PutObject

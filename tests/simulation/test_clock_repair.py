@@ -20,7 +20,7 @@ from common.model import (
 from common.model.service import Replicated
 from common.model.user import DASHBOARD
 from manager.dispatcher.status import task_status_changes
-from manager.loops.orphans import ORPHAN_TIMEOUT
+from manager.loops.tasks.orphans import ORPHAN_TIMEOUT
 from manager.state.access.user_credentials import SESSION_LIFETIME
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation, template

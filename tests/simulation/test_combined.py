@@ -10,7 +10,7 @@ import pytest
 
 from common.model import Service
 from manager.controllers.autoscale import tracker
-from manager.loops import replicated, restart, schedules
+from manager.loops.services import replicated, restart, schedules
 from manager.state.services import health as health_module
 from manager.state.services.health import CONVERGING, FAILED, HEALTHY, assess_health
 from manager.state.tasks.canary import awaits_approval, is_update_paused

@@ -16,9 +16,11 @@ from common.model.service import (
     ResourceRequirements,
     TaskRestartPolicy,
 )
-from manager.loops import reaper, replicated, updater
-from manager.loops.reaper import service_removal_changes
-from manager.loops.rollback import roll_back_service
+from manager.loops.services import replicated
+from manager.loops.tasks import reaper
+from manager.loops.tasks.reaper import service_removal_changes
+from manager.loops.updates import updater
+from manager.loops.updates.rollback import roll_back_service
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.tasks.canary import awaits_approval, promote_canary
 from manager.store.base import PutObject

@@ -15,7 +15,7 @@ from common.project_paths import (
     FILES_SUBPATH_LABEL,
     PATH_KIND_LABEL,
 )
-from manager.loops.rollback import roll_back_service
+from manager.loops.updates.rollback import roll_back_service
 from manager.scheduling.nested_volumes import with_nested_volumes
 from manager.state.tasks.specs import task_spec
 from manager.store.base import PutObject

@@ -5,7 +5,7 @@ import pytest
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import Deployment, Service, Stack, TaskState
-from manager.loops.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
+from manager.loops.services.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
 from manager.stacks.deploys.planner import plan_deploy, plan_one_off
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.services.one_off import OneOffOptions

@@ -30,8 +30,8 @@ from common.model.service import (
     SpreadOver,
 )
 from common.model.shared import EXTERNAL_LABEL, DiscreteGenericResource, GenericResource, Mount, VolumeOptions
-from manager.loops import scheduler
-from manager.loops.reaper import service_removal_changes
+from manager.loops.tasks import scheduler
+from manager.loops.tasks.reaper import service_removal_changes
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation, next_batch, template
 

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from common.model import ServiceMode, ServiceSpec, Task, TaskState, TaskStatus, Version
 from common.model.service import Replicated
-from manager.loops import allocator
 from manager.loops.all import create_control_loops
 from manager.loops.base import TaskEvent, classify_task_change
-from manager.loops.reaper import TaskReaper
+from manager.loops.networks import allocator
+from manager.loops.tasks.reaper import TaskReaper
 from manager.state.tasks.slots import new_task
 from manager.store.base import ObjectChange, PutObject
 from tests.simulation.cluster import Simulation, template

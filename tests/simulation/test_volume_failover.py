@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.model import Node, Volume, VolumePlacement, VolumeSpec
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
-from manager.loops.volume_moves import request_volume_move
+from manager.loops.volumes.volume_moves import request_volume_move
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD, replica_shortage_reason
 from manager.state.tasks.slots import is_waiting_for_node
 from manager.store.base import DeleteObject, PutObject

@@ -12,7 +12,7 @@ from manager.api.task_messages import task_status_message
 from manager.api.volumes.volume_losses import RevertVolumeRequest, revert_volume
 from manager.api.volumes.volumes import move_volume
 from manager.findings.finding import Kind
-from manager.loops.volume_moves import CUTOVER_TIMEOUT, TARGET_POLL_INTERVAL
+from manager.loops.volumes.volume_moves import CUTOVER_TIMEOUT, TARGET_POLL_INTERVAL
 from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.volume_losses import acknowledge_volume_losses
 from manager.store.base import PutObject

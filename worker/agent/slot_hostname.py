@@ -1,7 +1,7 @@
 """Chooses the default hostname of a task with data, because applications such as RabbitMQ name their files after it.
 
 The name is derived from the slot, so it is the same on every node. A container from version 0.2.0 or earlier has a random one. Its
-node reports that name, and the managers pass it on to the slot's later tasks (manager/loops/slot_hostnames.py).
+node reports that name, and the managers pass it on to the slot's later tasks (manager/loops/tasks/slot_hostnames.py).
 """
 
 from __future__ import annotations

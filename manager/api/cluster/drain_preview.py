@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from common.model import Node, VolumePlacement
-from manager.loops.slot_volume_moves import plan_anonymous_volume_moves
-from manager.loops.volume_moves import choose_volume_move_target, promote_replica
+from manager.loops.volumes.slot_volume_moves import plan_anonymous_volume_moves
+from manager.loops.volumes.volume_moves import choose_volume_move_target, promote_replica
 from manager.scheduling.scheduler.replicas import can_host_volumes
 from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.state.volumes.colocation import colocated_volumes

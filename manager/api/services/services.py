@@ -26,8 +26,8 @@ from manager.api.services.confined_specs import merge_client_spec, with_default_
 from manager.api.services.deploy_progress import progress_json
 from manager.api.web.web import service_urls
 from manager.context import Context
-from manager.loops.reaper import service_removal_changes
-from manager.loops.rollback import roll_back_service
+from manager.loops.tasks.reaper import service_removal_changes
+from manager.loops.updates.rollback import roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
 from manager.stacks.rollbacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.services.rerun import retry_with_new_credentials

@@ -14,7 +14,7 @@ from common.model.stop_reason import StopReason, describe_stop_reason
 from common.reasons import Reason
 from common.text.addresses import bracket_ipv6
 from manager.api.web.web import service_urls
-from manager.loops.restart_backoff import is_task_start_held
+from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.status.problems import find_port_problem

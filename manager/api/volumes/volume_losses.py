@@ -12,7 +12,7 @@ from common.model import Node, VolumeLoss, VolumePlacement
 from common.model.base import EngineSpec
 from manager.api.base import Endpoints
 from manager.api.volumes.volumes import PATH, check_can_move, require_volume_placement
-from manager.loops.volume_moves import request_volume_move
+from manager.loops.volumes.volume_moves import request_volume_move
 from manager.state.lookup import node_name, require_object
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volume_losses import (

@@ -20,7 +20,7 @@ from common.responses.volumes import ClusterVolumeJson, VolumeLossJson, VolumePl
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
 from manager.api.serializers import optional_time
-from manager.loops.volume_moves import is_reinstating, request_volume_move
+from manager.loops.volumes.volume_moves import is_reinstating, request_volume_move
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size

@@ -7,7 +7,7 @@ Each step is a function of the Cluster object, and is pure except for creating t
    nodes that missed step 1 or join with an old token.
 3. Once every node has a certificate from the new root, the old root is dropped and the join tokens pin the new one.
 
-manager/loops/root_rotation.py decides when each step is complete.
+manager/loops/cluster/root_rotation.py decides when each step is complete.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from common.model import Config, Network, PinnedImage, Revision, Secret, Service
 from common.model.kinds import kind_noun
 from common.one_off import ONE_OFF_LABEL
 from common.web.service_routes import acme_hostnames, explicit_web_routes
-from manager.loops.reaper import service_removal_changes
+from manager.loops.tasks.reaper import service_removal_changes
 from manager.stacks.checkouts.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
 from manager.stacks.deploys.partial_deploy import (

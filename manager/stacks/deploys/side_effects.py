@@ -8,8 +8,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.model import Node, Service, Task, VolumePlacement
-from manager.loops.socket_groups import find_misplaced_tasks
-from manager.loops.volume_moves import choose_volume_move_target
+from manager.loops.tasks.socket_groups import find_misplaced_tasks
+from manager.loops.volumes.volume_moves import choose_volume_move_target
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.overlay_view import view_after_changes

@@ -18,7 +18,7 @@ from common.ids import random_object_id
 from common.model import Service, SlotPin
 from common.reasons import ErrorCode
 from common.volume_retention import VolumeScope, deletes_attached_volumes
-from manager.loops.reaper import service_removal_changes
+from manager.loops.tasks.reaper import service_removal_changes
 from manager.stacks.paths.former_files import keep_former_files, release_former_files
 from manager.stacks.paths.former_mounts import record_former_mounts
 from manager.stacks.paths.path_histories import with_path_histories

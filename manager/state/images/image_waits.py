@@ -1,6 +1,6 @@
 """Reports what a drain waits for while other nodes pull the images of its tasks (`Task.image_wait`).
 
-manager/loops/drain_images.py chooses these nodes. They receive a standby task for the service (manager/state/images/standby.py).
+manager/loops/images/drain_images.py chooses these nodes. They receive a standby task for the service (manager/state/images/standby.py).
 """
 
 from __future__ import annotations

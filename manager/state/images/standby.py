@@ -3,7 +3,7 @@
 A node that has a copy of a replicated volume stands by for the services that mount it. It also stands by for the stateless services
 of their stacks, which may run on the node that fails. A *group* is a stack's name, or the ID of a service that is in no stack.
 manager/scheduling/scheduler/standby_nodes.py selects further nodes for stateless services, and
-manager/loops/drain_images.py those that a drain waits for.
+manager/loops/images/drain_images.py those that a drain waits for.
 """
 
 from __future__ import annotations

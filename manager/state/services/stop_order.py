@@ -1,6 +1,6 @@
 """Records the order in which services stop: each one after the stopping services that depend on it.
 
-manager/loops/ordered_stop.py advances the stops.
+manager/loops/services/ordered_stop.py advances the stops.
 """
 
 from __future__ import annotations

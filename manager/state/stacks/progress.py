@@ -1,6 +1,6 @@
 """Decides whether each service of a revision has reached its definition, and so whether the deploy has succeeded.
 
-The result is stored in the revision by manager/loops/deployments.py, and is history from then on. Whether a service works now is a
+The result is stored in the revision by manager/loops/stacks/deployments.py, and is history from then on. Whether a service works now is a
 separate question, for manager/findings/verdict.py.
 
     DEPLOYING ──▶ STABLE or COMPLETED     it has worked for its monitor period, or has exited successfully

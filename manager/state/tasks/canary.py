@@ -1,6 +1,6 @@
 """Tracks canary updates. A few tasks get the new version, and the rest wait for approval or for a quiet period to pass.
 
-This module owns `Service.canary_state`. manager/loops/updater.py decides when the canary is healthy.
+This module owns `Service.canary_state`. manager/loops/updates/updater.py decides when the canary is healthy.
 """
 
 from __future__ import annotations

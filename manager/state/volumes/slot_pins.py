@@ -1,7 +1,7 @@
 """Determines what ties a slot of a `shoal up` service to its node: host paths, anonymous volumes and node-local ports.
 
 `current_slot_pin` combines the stored record with the slot's tasks and the nodes' reports, so it is correct even before
-manager/loops/slot_pins.py has stored the result. A pin begins when a task starts, because a task that its node rejects has written
+manager/loops/volumes/slot_pins.py has stored the result. A pin begins when a task starts, because a task that its node rejects has written
 nothing. Named volumes have their own record (manager/state/volumes/volumes.py).
 """
 

@@ -1,4 +1,4 @@
-"""Looks up the services of anonymous volumes, and their placements while they move (manager/loops/slot_volume_moves.py)."""
+"""Looks up the services of anonymous volumes, and their placements while they move (manager/loops/volumes/slot_volume_moves.py)."""
 
 from __future__ import annotations
 

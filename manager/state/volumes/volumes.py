@@ -3,7 +3,7 @@
 A task with pinned volumes, such as one started by `shoal up`, runs on their primary node and waits for that node. Other tasks can
 run anywhere. A placement (`VolumePlacement`) is recorded when the first task that mounts the volume is assigned. Until then, the
 volume is assumed to be on the nodes that report it. manager/state/volumes/volume_lineage.py decides which of their copies is current, and
-manager/loops/volume_failover.py handles failover and moves.
+manager/loops/volumes/volume_failover.py handles failover and moves.
 """
 
 from __future__ import annotations

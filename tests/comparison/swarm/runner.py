@@ -7,7 +7,7 @@ from functools import partial
 from itertools import product
 
 from examples.lab.processes import load_factor
-from manager.loops.restart_backoff import MAX_BACKOFF
+from manager.loops.tasks.restart_backoff import MAX_BACKOFF
 from tests.comparison.command import Command
 from tests.comparison.generate import SERVICES
 from tests.comparison.history import NodeHistory

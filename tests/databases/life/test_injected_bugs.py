@@ -27,7 +27,7 @@ BUGS = {
     Invariant.NO_PLANNED_LOSS: InjectedBug(
         {
             "manager/scheduling/scheduler/evacuation.py": "select_evacuation_target = lambda *_: ''",
-            "manager/loops/volume_failover.py": "OUTAGE_TIMEOUT_FACTOR = 1",
+            "manager/loops/volumes/volume_failover.py": "OUTAGE_TIMEOUT_FACTOR = 1",
             "worker/storage/replication/replicator.py": "VolumeReplicator.sync_stopped_volume = lambda *_: asyncio.sleep(0)",
         },
         3,

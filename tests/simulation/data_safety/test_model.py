@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import VolumePlacement
-from manager.loops import volume_failover, volume_lineage, volume_moves
+from manager.loops.volumes import volume_failover, volume_lineage, volume_moves
 from manager.state.volumes import volume_lineage as lineage_rules
 from tests.simulation.data_safety.model import OPERATION_WEIGHTS, DataSafetyModel, SilentDataLoss
 from tests.simulation.data_safety.world import simulated_database_cluster

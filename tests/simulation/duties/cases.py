@@ -23,7 +23,7 @@ from common.settings import DaemonSettings
 from manager.controllers.all import all_controllers
 from manager.controllers.runner import Controller, ControllerRunner
 from manager.loops.driver import ControlLoopDriver
-from manager.loops.schedules import CronLoop
+from manager.loops.services.schedules import CronLoop
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

@@ -12,7 +12,7 @@ from manager.controllers.overdue_duties import publish_overdue_duties
 from manager.loops.all import create_control_loops
 from manager.loops.base import Requeue
 from manager.loops.driver import ControlLoopDriver
-from manager.loops.schedules import CronLoop
+from manager.loops.services.schedules import CronLoop
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

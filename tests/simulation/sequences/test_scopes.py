@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import Service
-from manager.loops.rollback import _RollbackPlanner
+from manager.loops.updates.rollback import _RollbackPlanner
 from manager.store.base import PutObject
 from tests.simulation.sequences.runner import run_steps
 from tests.simulation.sequences.scopes import CommandScope

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from cli.stack.watch.progress import RevisionConvergence
-from manager.loops import updater
+from manager.loops.updates import updater
 from manager.stacks.deploys import partial_deploy, planner
 from manager.stacks.gitops import builds
 from manager.stacks.volumes import volume_restore
@@ -272,7 +272,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "failed update restores a revoked value": (
         "rollback-keeps-rotation",
         "rotations",
-        ("manager.loops.rollback.with_rollback_fallback", lambda before, stable, attempt: stable),
+        ("manager.loops.updates.rollback.with_rollback_fallback", lambda before, stable, attempt: stable),
     ),
     "exit code ignores the rollback": (
         "bad-up-fails",
@@ -282,12 +282,12 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "service rollback keeps the files": (
         "files-match-release",
         "service rollback with shared files",
-        ("manager.loops.rollback._find_restored_images", lambda *_: ()),
+        ("manager.loops.updates.rollback._find_restored_images", lambda *_: ()),
     ),
     "shared rollback is not recorded": (
         "rollback-is-recorded",
         "service rollback with shared files",
-        ("manager.loops.rollback._RollbackPlanner._record_progress", lambda self, stack: stack),
+        ("manager.loops.updates.rollback._RollbackPlanner._record_progress", lambda self, stack: stack),
     ),
     "rollback skips the current revision": (
         "rollback-undoes-update",

@@ -76,7 +76,7 @@ import manager.dispatcher.p2p.tracker
 import manager.dispatcher.remote.managers
 import manager.dispatcher.usage.points
 import manager.loops.base
-import manager.loops.rollout
+import manager.loops.updates.rollout
 import manager.loops.workqueue
 import manager.recovery.backup.restoring
 import manager.recovery.migration.endpoints
@@ -546,7 +546,7 @@ INTERNAL: tuple[type, ...] = (
     manager.store.etcd.log._Components,
     manager.store.etcd.proposer.EtcdLogProposal,
     manager.loops.base.Requeue,
-    manager.loops.rollout.SlotUpdateProgress,
+    manager.loops.updates.rollout.SlotUpdateProgress,
     manager.loops.workqueue.ReconcileBatch,
     manager.store.raft.core.state.RaftCoreSettings,
     manager.store.raft.core.state.ReadIndexResult,

@@ -9,7 +9,7 @@ from common.model.node import DispatcherConfig
 from common.upgrade_lease import HEARTBEAT_LABEL, LEASE_DURATION, LEASE_LABEL, UpgradeLease
 from manager.findings.advice import check_upgrade
 from manager.loops.base import Requeue
-from manager.loops.upgrade_lease import UpgradeLeaseLoop
+from manager.loops.cluster.upgrade_lease import UpgradeLeaseLoop
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store

@@ -27,7 +27,7 @@ from common.model import (
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api.stacks import stacks
-from manager.loops.rollback import UpdateFailure, roll_back_service
+from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.state.scoped_view import SHARED_LABEL
 from manager.store.base import DeleteObject, PutObject

@@ -15,7 +15,7 @@ from common.model import RegistryManifest, Service, User, UserSpec, WebRoute
 from common.model.registry import repository_object_id
 from common.model.service import NetworkAttachmentConfig
 from manager.api.web.web import PATH as WEB
-from manager.loops.rollback import UpdateFailure, roll_back_service
+from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.store.base import DeleteObject, PutObject
 from manager.validation.admission import admit_job_run
 from tests.harness.api_requests import STACKS, deploy_request, make_service_spec, project

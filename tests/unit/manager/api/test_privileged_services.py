@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.errors import Forbidden
 from common.model import Node, Service, ServiceSpec
 from common.model.feature_gates import SUPPORTED_FEATURES
-from manager.loops.rollback import UpdateFailure, roll_back_service
+from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.stack_specs import stack_service_spec

@@ -11,7 +11,7 @@ from common.model import Cluster, EndpointSpec, Node, PortConfig, Service, Servi
 from common.model.node import ManagerStatus, WireGuard
 from common.model.service import Replicated
 from manager.api import serializers
-from manager.loops import reaper
+from manager.loops.tasks import reaper
 from manager.store.base import PutObject
 from manager.store.tables import ObjectTables
 from manager.store.view import LiveStoreView

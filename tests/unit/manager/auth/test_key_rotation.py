@@ -33,7 +33,7 @@ from common.model.node import NodeStatus
 from common.protocol.cluster_backup import unpack_backup
 from manager.auth.ca import authority, tokens
 from manager.loops.base import Requeue
-from manager.loops.key_rotation import BATCH_SIZE, KeyRotationLoop
+from manager.loops.cluster.key_rotation import BATCH_SIZE, KeyRotationLoop
 from manager.recovery.backup.restoring import build_restored_state, capture_backup
 from manager.stacks.variables.variables import read_stored_variables, store_variables
 from manager.state.backups.backup_targets import seal_backup_target, unseal_backup_target

@@ -14,7 +14,7 @@ from manager.auth.ca import removal
 from manager.auth.ca.authorizer import RAFT_STREAM_PATH, PeerAuthorizer
 from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.remote.managers import NoRemoteManagers
-from manager.loops.roles import NodeRoleChangeLoop
+from manager.loops.cluster.roles import NodeRoleChangeLoop
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import StateStore, open_store

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from common.model import EPOCH, Node, NodeSpec
 from common.model.node import ManagerStatus
-from manager.loops.roles import NodeRoleChangeLoop
+from manager.loops.cluster.roles import NodeRoleChangeLoop
 from manager.store.base import ObjectChange, PutObject
 from manager.store.tables import ObjectTables
 from manager.store.view import LiveStoreView

@@ -12,7 +12,7 @@ from common.model.node import CAConfig, ExternalCA, TLSInfo
 from manager.auth.ca.authority import initialize_ca, issuing_root_ca, unseal_root_key
 from manager.auth.ca.rotation import apply_cluster_spec, must_renew_certificate
 from manager.auth.ca.tokens import build_join_tokens
-from manager.loops.root_rotation import RootCARotationLoop
+from manager.loops.cluster.root_rotation import RootCARotationLoop
 from manager.state.vault import Vault
 from manager.store.base import DeleteObject, ObjectChange, PutObject
 from manager.store.memory_log import InMemoryConsensusLog

@@ -14,7 +14,7 @@ from common.model import EPOCH, Cluster, ClusterSpec, Node, NodeDescription, Nod
 from common.model.node import CAConfig, RootCA, TLSInfo
 from manager.auth.ca.authority import initialize_ca, issuing_root_ca
 from manager.auth.ca.rotation import apply_cluster_spec
-from manager.loops.root_rotation import RootCARotationLoop
+from manager.loops.cluster.root_rotation import RootCARotationLoop
 from manager.state.vault import Vault
 from manager.store.base import PutObject
 from manager.store.codec import decode_transaction, encode_transaction

@@ -1,6 +1,6 @@
 """Reconciles volume placements: their specs, their replica nodes and failover.
 
-manager/loops/failover_decision.py decides a failover, and this loop applies it. Planned moves are in manager/loops/volume_moves.py,
+manager/loops/volumes/failover_decision.py decides a failover, and this loop applies it. Planned moves are in manager/loops/volumes/volume_moves.py,
 and the scheduler chooses a volume's first primary.
 
 A volume of a database that does its own replication is `released` instead. A task may then start with an empty volume on another
@@ -32,9 +32,9 @@ from common.model.shared import Mount
 from common.model.stop_reason import StopReason
 from common.model.volume_placement import TimeoutChange
 from common.project_paths import stack_of_project_volume
-from manager.loops import volume_moves
 from manager.loops.base import Requeue
-from manager.loops.failover_decision import FailoverDecision, LeaderAges, decide_failover
+from manager.loops.volumes import volume_moves
+from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges, decide_failover
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
     next_replica_check,

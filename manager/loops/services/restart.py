@@ -1,10 +1,10 @@
 """Replaces a task that has exited, or whose node is lost, drained or shutting down, with a successor in the same slot.
 
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
-(manager/loops/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
+(manager/loops/tasks/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
 then. After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
 
-On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/drain_images.py). A task of a start-first
+On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a start-first
 service then keeps running until its successor is healthy.
 """
 
@@ -22,17 +22,17 @@ from common.model.service import JobRun
 from common.model.stop_reason import StopReason
 from common.reasons import BOOT_REASONS, Reason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
-from manager.loops.drain_images import DrainImagePlanner
-from manager.loops.handover import has_temporary_address
-from manager.loops.node_waits import find_node_wait_reason
-from manager.loops.ordered import can_evict, task_became_healthy
-from manager.loops.restart_backoff import (
+from manager.loops.images.drain_images import DrainImagePlanner
+from manager.loops.tasks.node_waits import find_node_wait_reason
+from manager.loops.tasks.restart_backoff import (
     find_delayed_dependents,
     is_task_start_held,
     next_early_completion_count,
     next_restart_count,
     restart_due_at,
 )
+from manager.loops.updates.handover import has_temporary_address
+from manager.loops.updates.ordered import can_evict, task_became_healthy
 from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
 from manager.state.services.dependencies import is_update_in_progress

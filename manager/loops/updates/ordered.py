@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from common.model import Node, Service, Task, TaskState
-from manager.loops.rollout import SlotUpdateProgress
+from manager.loops.updates.rollout import SlotUpdateProgress
 from manager.state.services.disruption import find_unhealthy_sibling_task, is_confirmed_healthy, is_running_healthy
 from manager.state.tasks.slots import can_keep_tasks, is_task_stopped, should_task_run
 from manager.state.volumes.volumes import awaits_volume_move, has_per_slot_volumes, slot_has_volume_data

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import Cluster, Network, NetworkAttachment, Node, Service, Task, TaskState
-from manager.loops.allocation_queue import TaskAllocationQueue
 from manager.loops.base import Requeue, TaskEvent
-from manager.loops.handover import is_address_held_by_predecessor
+from manager.loops.networks.allocation_queue import TaskAllocationQueue
+from manager.loops.updates.handover import is_address_held_by_predecessor
 from manager.scheduling.allocator import networks as subnets
 from manager.scheduling.allocator.nodes import allocate_ingress_addresses
 from manager.scheduling.allocator.services import (

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from common.model import Node, Service, Task, TaskSpec
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
-from manager.loops.stopped import stop_slot
+from manager.loops.services.stopped import stop_slot
 from manager.scheduling.scheduler.filters import may_stay_on_node, node_satisfies_placement
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.slots import (

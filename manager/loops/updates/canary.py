@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common.model import Service
 from common.reasons import Reason
 from manager.loops.base import Requeue
-from manager.loops.rollout import Rollout
+from manager.loops.updates.rollout import Rollout
 from manager.state.tasks.canary import awaits_approval, pause_for_canary_approval, promote_canary, resume_canary
 from manager.state.tasks.slots import timedelta_from_ns
 from manager.store.base import Change, PutObject, StoreView

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from common.model import Service, Task
 from common.one_off import ATTACHED, COPIES_FILES_LABEL, ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
-from manager.loops.reaper import service_removal_changes
+from manager.loops.tasks.reaper import service_removal_changes
 from manager.state.tasks.slots import task_lifecycle_changed
 from manager.store.base import Change, ObjectChange, StoreView
 

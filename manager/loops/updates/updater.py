@@ -3,7 +3,7 @@
 Progress is derived from the tasks and `Service.update_status`, so a new leader can resume. A rollback is an update to the
 previous spec that uses the rollback configuration.
 
-A working task is never stopped before its replacement is prepared (manager/loops/handover.py) or, with start-first, serving.
+A working task is never stopped before its replacement is prepared (manager/loops/updates/handover.py) or, with start-first, serving.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from common.model.service_policy import UpdatePolicy
 from common.model.stop_reason import StopReason
 from common.text.update_failure import format_update_failure
 from manager.loops.base import Requeue, TaskCreatingLoop
-from manager.loops.canary import advance_canary
-from manager.loops.handover import can_prepare_replacement
-from manager.loops.ordered import replaceable_slots, task_became_healthy
-from manager.loops.restart_backoff import delay_before_restart
-from manager.loops.rollback import KeepValues, UpdateFailure, roll_back_service
-from manager.loops.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
+from manager.loops.tasks.restart_backoff import delay_before_restart
+from manager.loops.updates.canary import advance_canary
+from manager.loops.updates.handover import can_prepare_replacement
+from manager.loops.updates.ordered import replaceable_slots, task_became_healthy
+from manager.loops.updates.rollback import KeepValues, UpdateFailure, roll_back_service
+from manager.loops.updates.rollout import MAX_OVERLAP_ATTEMPTS, Rollout, SlotUpdateProgress
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.policy import active_update_policy
 from manager.state.services.stable_version import with_finished_update

@@ -8,7 +8,7 @@ primary is unreachable therefore fail over together, or not at all:
 3. Each has a ready node with its newest replica, unless that node has timed out too. A volume that may start empty needs none.
 4. These nodes have been connected for MIN_CONTACT_AGE. If the leader was the one cut off, the primary reconnects in that time.
 
-A primary that is connected but has lost a volume is replaced immediately. manager/loops/volume_failover.py applies the decision.
+A primary that is connected but has lost a volume is replaced immediately. manager/loops/volumes/volume_failover.py applies the decision.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from common.model import SECOND, Node, VolumePlacement, VolumeState
 from common.model.volume_placement import FAILOVER_NEVER, FailoverWait
-from manager.loops.volume_moves import is_reinstating
+from manager.loops.volumes.volume_moves import is_reinstating
 from manager.scheduling.scheduler.failover_ties import describe_failover_tie
 from manager.scheduling.scheduler.replicas import failover_candidates, rank_failover_nodes
 from manager.state.volumes.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync

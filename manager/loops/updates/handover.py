@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_interface
 
 from common.model import Node, Service, Task, TaskState
-from manager.loops.restart_backoff import is_task_start_held
+from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.usage import NO_RESERVATION, holds_resources, port_keys, task_reservation
 from manager.state.tasks.slots import can_keep_tasks, should_task_run
 from manager.state.tasks.specs import host_mode_ports, is_version_outdated, task_spec, task_template_at_version

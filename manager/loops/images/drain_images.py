@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.model import Node, Task, TaskState, TaskStatus, Version
 from common.model.feature_gates import IMAGE_WAITS
 from common.model.task import ImageWait
-from manager.loops.scheduler import predict_node
+from manager.loops.tasks.scheduler import predict_node
 from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load, task_reservation
 from manager.state.images.image_waits import find_tasks_awaiting_node, has_awaited_image
 from manager.state.images.standby import lacks_standby_image

@@ -18,7 +18,7 @@ from common.model import EPOCH, Service, Task
 from common.model.service import Dependency
 from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
-from manager.loops.rollback import UpdateFailure, roll_back_service
+from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.state.services.dependencies import (
     first_unmet_dependency,
     has_failed_condition,

@@ -1,6 +1,6 @@
 """Moves the anonymous volumes of `shoal up` tasks off drained nodes, by giving them a placement for the duration of the move.
 
-1. A drain creates a placement whose `owner` is the slot. The volume then moves like a named one (manager/loops/volume_moves.py),
+1. A drain creates a placement whose `owner` is the slot. The volume then moves like a named one (manager/loops/volumes/volume_moves.py),
    together with the slot's other volumes, and the slot's pin follows it.
 2. The placement is retired once a task has started on the new node, or the move is no longer needed.
 3. It is deleted once the other nodes have dropped their copies.

@@ -15,7 +15,7 @@ from common.model import Cluster, Node, Service, Task, TaskState
 from common.model.stop_reason import StopReason
 from common.reasons import BOOT_REASONS
 from manager.loops.base import Requeue, TaskEvent
-from manager.loops.restart_backoff import is_task_start_held
+from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.state.tasks.slots import (
     is_on_lost_node,
     is_task_stopped,

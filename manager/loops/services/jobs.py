@@ -1,4 +1,4 @@
-"""Creates the tasks of jobs, which run to completion. A run starts on each update or on a schedule (manager/loops/schedules.py)."""
+"""Creates the tasks of jobs, which run to completion. A run starts on each update or on a schedule (manager/loops/services/schedules.py)."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ class JobLoop(TaskCreatingLoop):
             yield from self._create_global_tasks(view, service, run, slots)
 
     def _replace_outdated_task(self, view: StoreView, service: Service, run: JobRun, task: Task) -> Iterator[Change]:
-        """Replace a waiting task after its run has switched to a new spec version (manager/loops/schedules.py)."""
+        """Replace a waiting task after its run has switched to a new spec version (manager/loops/services/schedules.py)."""
         node = None if task.slot else view.get(Node, task.node_id)
         if node and not node_satisfies_placement(node, service.spec.task_template):
             yield remove_task(task, StopReason.CONSTRAINT_VIOLATED)

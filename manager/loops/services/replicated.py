@@ -10,8 +10,8 @@ from common.ids import random_object_id
 from common.model import Service, Task, TaskState
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue, TaskEvent
-from manager.loops.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
-from manager.loops.stopped import stop_slots
+from manager.loops.services.stopped import stop_slots
+from manager.loops.updates.ordered import has_ordered_slots, removable_slots, startable_tasks, task_became_healthy
 from manager.state.services.policy import service_policy
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.canary import keeps_approved_slot

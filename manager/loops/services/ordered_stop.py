@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from common.model import Node, Service, Task, TaskState
 from common.model.service import StopProgress
 from manager.loops.base import Requeue, TaskEvent
-from manager.loops.stopped import stop_slots
+from manager.loops.services.stopped import stop_slots
 from manager.state.services.stop_order import is_stopping, may_stop_tasks
 from manager.state.tasks.slots import MAX_TASKS_PER_RECONCILE, group_by_slot, is_task_stopped
 from manager.store.base import Change, ObjectChange, PutObject, StoreView

@@ -16,8 +16,8 @@ from common.clock import MAX_CLOCK_SKEW, pending_deadline
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Canary
 from common.model.service_policy import START_FIRST, UpdatePolicy
-from manager.loops.handover import expects_freed_resources, is_prepared
-from manager.loops.restart_backoff import is_task_start_held
+from manager.loops.tasks.restart_backoff import is_task_start_held
+from manager.loops.updates.handover import expects_freed_resources, is_prepared
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NO_RESERVATION, task_reservation
 from manager.state.services.policy import serves_requests, service_policy

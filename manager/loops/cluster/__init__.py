@@ -1,0 +1,1 @@
+"""Maintains the cluster's keys, roles and timing."""

@@ -1,0 +1,1 @@
+"""Replicates, prefetches and deletes images."""

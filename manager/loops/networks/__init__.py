@@ -1,0 +1,1 @@
+"""Allocates subnets, endpoints and addresses."""

@@ -1,0 +1,1 @@
+"""Creates, restarts and stops the tasks that each service needs."""

@@ -1,0 +1,1 @@
+"""Records the progress of deploys, and cleans up after stacks."""

@@ -1,0 +1,1 @@
+"""Assigns tasks to nodes, moves them and deletes their records."""

@@ -1,0 +1,1 @@
+"""Rolls out new versions of services, and rolls them back."""

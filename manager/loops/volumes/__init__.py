@@ -1,0 +1,1 @@
+"""Places, moves and fails over volumes."""
