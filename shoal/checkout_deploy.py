@@ -1,4 +1,4 @@
-"""Runs the client's deploy code on a followed repository's checkout, as a child of the daemon (worker/api/commit_deploy.py).
+"""Runs the client's deploy code on a followed repository's checkout, as a child of the daemon (worker/api/gitops/commit_deploy.py).
 
 The repository is untrusted, and can name files by path or symlink. The process therefore has no privileges and no network, and its
 root directory holds only the checkout with its scan cache, an API socket, and the code that it imports on demand.

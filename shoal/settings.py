@@ -337,7 +337,7 @@ def _check_choice(name: str, value: str, choices: Sequence[str]) -> None:
 
 def _check_audit_log(text: str) -> None:
     if text:
-        from worker.api.audit import create_audit_queue
+        from worker.api.access.audit import create_audit_queue
 
         create_audit_queue(text)
 

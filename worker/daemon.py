@@ -42,56 +42,40 @@ from worker.agent.task_volumes import TaskVolumes
 from worker.agent.usage import UsageReporter
 from worker.agent.volume_removal import VolumeRemover
 from worker.api import (
-    address,
-    archive,
-    backup_targets,
-    backups,
-    build,
-    checkup,
-    cluster,
-    cluster_recovery,
     compose_import,
-    content,
     dashboard,
-    diskusage,
-    doctor,
-    execs,
     file_stamp,
-    git_project,
-    image_presence,
-    images,
-    logs,
-    networks,
-    port_forward,
     project_files,
-    registries,
-    registry_admin,
     server,
-    stats,
-    store_certificates,
-    streams,
-    swarm,
     system,
     unsupported,
     volumes,
     web_ca,
 )
-from worker.api.audit import AuditLog, create_audit_queue
-from worker.api.auth import ApiAuthenticator
+from worker.api.access.audit import AuditLog, create_audit_queue
+from worker.api.access.auth import ApiAuthenticator
+from worker.api.access.deploy_access import DeployRoleAccessControl
+from worker.api.access.deploy_images import DeployRoleImageAccess
+from worker.api.access.preview_access import PreviewAccess
+from worker.api.backups import backup_targets, backups, cluster_recovery
+from worker.api.builds import build, content
+from worker.api.cluster import address, cluster, store_certificates, swarm
 from worker.api.cluster_listener import ClusterApiListener
-from worker.api.containers import routes as container_routes
-from worker.api.deploy_access import DeployRoleAccessControl
-from worker.api.deploy_images import DeployRoleImageAccess
+from worker.api.containers import archive, execs, logs, port_forward, stats, streams
+from worker.api.containers.containers import routes as container_routes
 from worker.api.diagnostics.runner import NodeDoctor
-from worker.api.events import relay_cluster_events
-from worker.api.metrics import MetricsEndpoint
-from worker.api.network_attachments import NetworkAttachmentClient
-from worker.api.preview_access import PreviewAccess
+from worker.api.gitops import git_project
+from worker.api.gitops.sandbox_socket import SandboxSocket
+from worker.api.images import image_presence, images, registries, registry_admin
+from worker.api.images.registry_managers import RetryingManagerClient
+from worker.api.metrics.metrics import MetricsEndpoint
+from worker.api.networks import networks
+from worker.api.networks.network_attachments import NetworkAttachmentClient
 from worker.api.projects.files import ProjectFileStore
 from worker.api.public_endpoints import UnauthenticatedEndpoints
-from worker.api.registry_managers import RetryingManagerClient
-from worker.api.sandbox_socket import SandboxSocket
-from worker.api.status import routes as status_routes
+from worker.api.status import checkup, diskusage, doctor
+from worker.api.status.events import relay_cluster_events
+from worker.api.status.status import routes as status_routes
 from worker.api.tunnel import listing, ok_to_stop, usage
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy

@@ -1,7 +1,7 @@
 """Lists every Engine API endpoint with the roles that may call it and its routing flags.
 
 Admins can call everything, and unlisted endpoints are admin-only. Access to individual objects is checked separately for the
-deploy role, by managers (manager/validation/confinement.py) and nodes (worker/api/deploy_access.py and deploy_images.py).
+deploy role, by managers (manager/validation/confinement.py) and nodes (worker/api/access/deploy_access.py and deploy_images.py).
 docs/internals/endpoints.md is generated from this table. The flags are:
 
     tunnel    manager nodes forward it to other nodes, for task containers and service volumes (worker/api/tunnel)

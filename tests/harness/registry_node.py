@@ -50,7 +50,7 @@ from worker.images.store import LocalImageStore
 
 
 class FakeManagerClient:
-    """Replaces the manager client of worker/api/registry_admin.py for one node. While `unreachable` is set, every request fails."""
+    """Replaces the manager client of worker/api/images/registry_admin.py for one node. While `unreachable` is set, every request fails."""
 
     def __init__(self, node_id: str, client: TestClient[Any, Any]) -> None:
         self.node_id = node_id

@@ -27,9 +27,9 @@ from tests.harness.manager import Manager, manager
 from tests.harness.ports import free_port
 from tests.harness.serving import background_tasks
 from worker.api import server
-from worker.api.auth import ApiAuthenticator
+from worker.api.access.auth import ApiAuthenticator
 from worker.api.public_endpoints import UnauthenticatedEndpoints
-from worker.api.tls import ApiTls
+from worker.api.transport.tls import ApiTls
 from worker.membership.authenticator import UserAuthenticator
 from worker.membership.manager_api import LocalManagerClient as Client
 

@@ -39,10 +39,10 @@ from tests.harness.access import (
 from tests.harness.certificates import CertificateAuthority
 from tests.harness.manager import CLUSTER, Manager, issue_identity, manager
 from tests.harness.ports import free_port
-from worker.api import metrics
 from worker.api import server as api
-from worker.api.auth import ApiAuthenticator
-from worker.api.tls import ApiTls
+from worker.api.access.auth import ApiAuthenticator
+from worker.api.metrics import metrics
+from worker.api.transport.tls import ApiTls
 from worker.daemon import WorkerDaemon
 from worker.images.registry.auth import RegistryAuthenticator
 from worker.images.registry.registry import ClusterRegistryServer

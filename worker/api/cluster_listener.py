@@ -21,7 +21,7 @@ from common.protocol.node_access import format_api_url
 from common.protocol.users_api import LISTENER_CONFIG_PATH, ApiListenerConfig
 from common.settings import DaemonSettings
 from worker.api.server import accept_tls_connections
-from worker.api.tls import ApiTls
+from worker.api.transport.tls import ApiTls
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 

@@ -131,7 +131,7 @@ def take_over_connection(request: web.Request) -> HijackedConnection:
     if transport is None:
         raise ConnectionResetError("client disconnected")
     assert isinstance(transport, asyncio.Transport)
-    # Bytes received after the request, which aiohttp has no public API for. worker/api/protocol_sniffer.py also puts data here.
+    # Bytes received after the request, which aiohttp has no public API for. worker/api/transport/protocol_sniffer.py also puts data here.
     buffered = protocol._message_tail
     protocol._message_tail = b""
     protocol.close()

@@ -18,9 +18,9 @@ from common.protocol.project_files_api import (
     UPLOAD_FILES_PATH,
     CheckFilesRequest,
 )
-from worker.api.preview_access import PreviewAccess
+from worker.api.access.preview_access import PreviewAccess
 from worker.api.projects.files import ProjectFileStore, check_local_volume, find_local_directories
-from worker.api.uploads import read_compressed_json, stream_request_body
+from worker.api.transport.uploads import read_compressed_json, stream_request_body
 from worker.volumes.local import LocalVolumeStore
 
 

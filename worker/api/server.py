@@ -24,10 +24,10 @@ from common.settings import DaemonSettings, group_id
 from common.text.addresses import split_address
 from common.version import VERSION as PACKAGE_VERSION
 from common.web import dashboard, origin_checks
-from worker.api.audit import AuditLog
-from worker.api.auth import authenticate_unix_peer
-from worker.api.connections import ConnectionLimitRunner
-from worker.api.tls import ApiTls
+from worker.api.access.audit import AuditLog
+from worker.api.access.auth import authenticate_unix_peer
+from worker.api.transport.connections import ConnectionLimitRunner
+from worker.api.transport.tls import ApiTls
 from worker.api.versions.negotiation import MAX_API_VERSION
 from worker.api.versions.paths import VersionPrefixResource
 from worker.api.versions.serving import versioned_handler

@@ -15,7 +15,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.settings import DaemonSettings
 from common.version import ENGINE_VERSION, VERSION
-from worker.api.events import EventEndpoints
+from worker.api.status.events import EventEndpoints
 from worker.api.versions.negotiation import MAX_API_VERSION, MIN_API_VERSION
 from worker.engine.containers import ContainerManager
 from worker.host import host

@@ -18,7 +18,7 @@ from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.volume_retention import is_kept_for_service
 from worker.agent.anonymous_volumes import VERSION_LABEL
 from worker.agent.slot_volume_retention import read_slot_volume
-from worker.api.preview_access import PreviewAccess
+from worker.api.access.preview_access import PreviewAccess
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.references import fetch_referenced_names

@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestServer
 
 from common.errors import InvalidArgument, NotFound
 from common.net import url_fetch as fetching
-from worker.api.images import _download
+from worker.api.images.images import _download
 
 
 async def fetch_text(url: str) -> str:

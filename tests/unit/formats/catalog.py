@@ -112,15 +112,15 @@ import manager.validation.swarm
 import shoal.data_format
 import worker.agent.actions
 import worker.agent.base
-import worker.api.archive
-import worker.api.backup_targets
-import worker.api.backups
-import worker.api.build
-import worker.api.containers
+import worker.api.backups.backup_targets
+import worker.api.backups.backups
+import worker.api.builds.build
+import worker.api.cluster.swarm
+import worker.api.containers.archive
+import worker.api.containers.containers
+import worker.api.containers.execs
 import worker.api.dashboard
-import worker.api.execs
-import worker.api.networks
-import worker.api.swarm
+import worker.api.networks.networks
 import worker.api.tunnel.listing
 import worker.api.volumes
 import worker.builder.base
@@ -421,19 +421,19 @@ FILES: dict[str, Any] = {
 
 # Requests and responses of the API.
 API: dict[str, Any] = {
-    "container create request": worker.api.containers.ContainerCreateRequest,
+    "container create request": worker.api.containers.containers.ContainerCreateRequest,
     "container update request": worker.engine.lifecycle.update.ContainerUpdateRequest,
-    "container file removal request": worker.api.archive._RemovePathsRequest,
+    "container file removal request": worker.api.containers.archive._RemovePathsRequest,
     "exec create request": worker.engine.bundle.exec_spec.ExecRequest,
-    "exec start request": worker.api.execs._ExecStartRequest,
+    "exec start request": worker.api.containers.execs._ExecStartRequest,
     "engine event": worker.host.events.EngineEvent,
-    "build output option": worker.api.build.BuildOutputSpec,
+    "build output option": worker.api.builds.build.BuildOutputSpec,
     "build event": worker.builder.base.BuildEvent,
     "registry credentials header": worker.images.distribution.credentials.RegistryCredentials,
     "network inspect response": common.model.network.NetworkInspect,
-    "network connect request": worker.api.networks.NetworkConnectRequest,
-    "network disconnect request": worker.api.networks.NetworkDisconnectRequest,
-    "network prune response": worker.api.networks._PruneResponse,
+    "network connect request": worker.api.networks.networks.NetworkConnectRequest,
+    "network disconnect request": worker.api.networks.networks.NetworkDisconnectRequest,
+    "network prune response": worker.api.networks.networks._PruneResponse,
     "network doctor request": common.protocol.doctor.NetworkDiagnosisRequest,
     "network doctor response": common.protocol.doctor.NetworkDiagnosis,
     "doctor request": common.protocol.checkup.CheckupRequest,
@@ -457,20 +457,20 @@ API: dict[str, Any] = {
     "cluster backup schedule": common.protocol.cluster_recovery.BackupScheduleResponse,
     "cluster recovery request": common.protocol.cluster_recovery.RecoverRequest,
     "cluster recovery summary": common.protocol.cluster_recovery.RecoverySummary,
-    "volume backup request": worker.api.backups.BackupRequest,
-    "volume snapshots request": worker.api.backups.ListBackupSnapshotsRequest,
+    "volume backup request": worker.api.backups.backups.BackupRequest,
+    "volume snapshots request": worker.api.backups.backups.ListBackupSnapshotsRequest,
     "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,
-    "volume restore request": worker.api.backups.RestoreVolumeRequest,
-    "backup check request": worker.api.backups.CheckBackupRepoRequest,
-    "backup target update request": worker.api.backup_targets.UpdateBackupTargetRequest,
+    "volume restore request": worker.api.backups.backups.RestoreVolumeRequest,
+    "backup check request": worker.api.backups.backups.CheckBackupRepoRequest,
+    "backup target update request": worker.api.backups.backup_targets.UpdateBackupTargetRequest,
     "expected backups": common.protocol.backup_api.ExpectedBackups,
-    "backup target create request": worker.api.backup_targets.CreateBackupTargetRequest,
-    "backup target create response": worker.api.backup_targets.BackupTargetCreatedResponse,
-    "backup target key request": worker.api.backup_targets.BackupTargetKeyRequest,
-    "backup target list item": worker.api.backup_targets.BackupTargetSummary,
+    "backup target create request": worker.api.backups.backup_targets.CreateBackupTargetRequest,
+    "backup target create response": worker.api.backups.backup_targets.BackupTargetCreatedResponse,
+    "backup target key request": worker.api.backups.backup_targets.BackupTargetKeyRequest,
+    "backup target list item": worker.api.backups.backup_targets.BackupTargetSummary,
     "swarm init request": manager.validation.swarm.SwarmInitRequest,
-    "swarm join request": worker.api.swarm.SwarmJoinRequest,
-    "swarm unlock request": worker.api.swarm.SwarmUnlockRequest,
+    "swarm join request": worker.api.cluster.swarm.SwarmJoinRequest,
+    "swarm unlock request": worker.api.cluster.swarm.SwarmUnlockRequest,
     "join tokens": common.model.node.JoinTokens,
     "store migration request": manager.recovery.migration.endpoints.MigrateStoreRequest,
     "encryption request": manager.api.data_path.encryption.EncryptionRequest,

@@ -23,7 +23,7 @@ from common.responses.status import RestartsJson
 from manager.api.access.users import IssuedCredential
 from manager.stacks.plans.plan import DeployPlan
 from manager.state.status.recent_restarts import RecentRestarts
-from worker.api.backup_targets import BackupTargetCreatedResponse, BackupTargetSummary
+from worker.api.backups.backup_targets import BackupTargetCreatedResponse, BackupTargetSummary
 from worker.storage.backups.snapshots import BackupSnapshot
 
 STRUCTS = {

@@ -27,7 +27,7 @@ from tests.harness.manager_metrics import (
 )
 from tests.harness.webproxy import LoopbackNetwork
 from worker.agent.metrics import SessionMetrics as SessionMeasures
-from worker.api import metrics as workers
+from worker.api.metrics import metrics as workers
 from worker.disk.pressure import DiskPressureMonitor
 from worker.proxy.accesslog import AccessLog
 from worker.proxy.proxy import WebProxy

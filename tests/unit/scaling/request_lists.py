@@ -24,7 +24,7 @@ _VARIABLE_TYPES: dict[tuple[str, str], tuple[type, ...]] = {
         registry_api.StoredBlobsReport,
         registry_api.CheckBlobReplication,
     ),
-    ("worker.api.uploads", "kind"): (),  # found at the calls of read_compressed_json
+    ("worker.api.transport.uploads", "kind"): (),  # found at the calls of read_compressed_json
     ("worker.api.system", "Credentials"): (),  # imported inside the handler
 }
 

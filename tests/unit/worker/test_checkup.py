@@ -24,10 +24,10 @@ from common.protocol.checkup import CHECKUP_PATH, ERROR, MEMBERSHIP, REPAIRED, U
 from common.settings import DaemonSettings
 from tests.harness.ports import free_port
 from tests.harness.serving import serving
-from worker.api.checkup import _unchecked_nodes_finding, routes
 from worker.api.diagnostics import checks, runner
 from worker.api.diagnostics.checks import NodeCheckContext
 from worker.api.diagnostics.runner import NodeDoctor
+from worker.api.status.checkup import _unchecked_nodes_finding, routes
 from worker.runtime.inotify import Inotify
 
 DAY = 86400.0

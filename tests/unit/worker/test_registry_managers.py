@@ -16,8 +16,8 @@ from common.settings import DaemonSettings
 from tests.harness.identities import RootIssuer
 from tests.harness.ports import free_port
 from tests.harness.serving import serving
-from worker.api import registry_managers
-from worker.api.registry_managers import RetryingManagerClient
+from worker.api.images import registry_managers
+from worker.api.images.registry_managers import RetryingManagerClient
 from worker.membership.manager_api import LocalManagerClient
 
 

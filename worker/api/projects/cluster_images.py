@@ -19,7 +19,7 @@ from common.model import EPOCH
 from common.model.shared import Platform as PlacementPlatform
 from common.net.tunnel_api import LOCATE_PATH, NodeLocation
 from common.text.image_reference import ImageReference, parse_reference
-from worker.api.image_presence import IMAGE_PRESENCE_PATH, has_image
+from worker.api.images.image_presence import IMAGE_PRESENCE_PATH, has_image
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.images.distribution.platforms import Platform, parse_platform, platform_of
 from worker.images.store import LocalImageStore

@@ -24,7 +24,7 @@ from common.auth.route_policy import DUPLEX, TUNNEL, has_route_flag
 from common.errors import NotFound, Unavailable
 from common.net.tunnel_api import LOCATE_PATH, ContainerLocation, NodeLocation
 from common.reasons import ErrorCode
-from worker.api.deploy_access import forbid_privileged_container
+from worker.api.access.deploy_access import forbid_privileged_container
 from worker.api.http import HijackedConnection, route_name, take_over_connection
 from worker.api.tunnel.listing import find_standalone_container
 from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed

@@ -32,7 +32,7 @@ from common.protocol.backup_api import (
 )
 from common.responses.backups import RestoreIdJson, RestoreStartedJson
 from common.settings import DaemonSettings
-from worker.api.backups import (
+from worker.api.backups.backups import (
     VOLUMES_PATH,
     BackupRequest,
     BackupRequestBase,

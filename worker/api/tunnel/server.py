@@ -20,7 +20,7 @@ from common.auth.route_policy import TUNNEL, has_route_flag
 from common.errors import Forbidden
 from common.net.keepalive import enable_keepalive
 from common.settings import DaemonSettings
-from worker.api.audit import AuditLog
+from worker.api.access.audit import AuditLog
 from worker.api.server import create_api_app, create_api_runner
 from worker.api.tunnel.stream import (
     CHUNK_SIZE,

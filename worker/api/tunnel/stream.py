@@ -15,7 +15,7 @@ from typing import Protocol
 from aiohttp import ClientWebSocketResponse, WSMsgType, web
 
 from common.net.keepalive import is_peer_unresponsive
-from worker.api.attachment import watch_socket_hangup
+from worker.api.transport.attachment import watch_socket_hangup
 
 CHUNK_SIZE = 64 << 10  # bytes
 LIVENESS_POLL_INTERVAL = 2.0  # seconds between checks that the other host still responds

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from worker.api.attachment import AttachOptions, AttachOutcome, StdioAttachment
+from worker.api.transport.attachment import AttachOptions, AttachOutcome, StdioAttachment
 
 
 class FakeProcess:

@@ -14,7 +14,7 @@ from common.api.http import Handler
 from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import Forbidden, InvalidArgument
-from worker.api.audit import MAX_FIELD_LENGTH, AuditLog, create_audit_queue, should_audit
+from worker.api.access.audit import MAX_FIELD_LENGTH, AuditLog, create_audit_queue, should_audit
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from aiohttp import web
 
 from common import limits
 from common.api import http
-from worker.api.connections import ConnectionLimitRunner
 from worker.api.http import RAW_STREAM_TYPE, hijack
+from worker.api.transport.connections import ConnectionLimitRunner
 
 
 @pytest.fixture(autouse=True)

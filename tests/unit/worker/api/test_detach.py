@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from common.errors import InvalidArgument
-from worker.api.attachment import DEFAULT_DETACH_KEYS, DetachKeyFilter, parse_detach_keys
+from worker.api.transport.attachment import DEFAULT_DETACH_KEYS, DetachKeyFilter, parse_detach_keys
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from worker.api.events import relay_cluster_events
+from worker.api.status.events import relay_cluster_events
 
 EVENT = b'{"Type":"service","Action":"create","Actor":{"ID":"s1","Attributes":{}},"time":1,"timeNano":1}\n'
 

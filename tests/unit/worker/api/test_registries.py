@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from common.errors import NotFound
-from worker.api.registries import stream_with_json_error
+from worker.api.images.registries import stream_with_json_error
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ from aiohttp.test_utils import make_mocked_request
 from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import Forbidden, InvalidArgument
-from worker.api import stats
-from worker.api.stats import parse_ps_output
+from worker.api.containers import stats
+from worker.api.containers.stats import parse_ps_output
 
 PS_OUTPUT = """UID          PID    PPID  C STIME TTY          TIME CMD
 root           1       0  0 10:00 ?        00:00:01 /sbin/init

@@ -7,7 +7,7 @@ from typing import cast
 from aiohttp.test_utils import make_mocked_request
 
 from common.settings import DaemonSettings
-from worker.api.preview_access import PreviewAccess
+from worker.api.access.preview_access import PreviewAccess
 from worker.api.volumes import routes
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient

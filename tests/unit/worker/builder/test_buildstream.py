@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from worker.api.buildstream import ClassicBuildFormatter
+from worker.api.builds.buildstream import ClassicBuildFormatter
 from worker.builder.base import (
     BuildPlanned,
     BuildStep,

@@ -10,7 +10,7 @@ from aiohttp.test_utils import make_mocked_request
 from common.auth import caller
 from common.errors import Unavailable
 from common.reasons import ErrorCode
-from worker.api import status
+from worker.api.status import status
 from worker.engine.container.container import SERVICE_NAME_LABEL
 from worker.storage.fencing.findings import suspension_findings
 

@@ -22,7 +22,7 @@ from common.errors import Conflict, InvalidArgument, NotFound
 from common.ids import random_hex_id
 from common.model.container import ContainerConfig
 from common.protocol.synced_files import REPLICATED_VOLUMES_HEADER
-from worker.api.uploads import stream_request_body
+from worker.api.transport.uploads import stream_request_body
 from worker.builder.changes import merge_commit_config
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint

@@ -32,14 +32,14 @@ from common.protocol.content_transfer import (
     WHOLE_CONTEXT_NEEDED,
 )
 from common.reasons import ErrorCode
-from worker.api.buildids import UPLOAD_REQUEST, BuildTracker
-from worker.api.buildkit import BuildKitEndpoints
-from worker.api.content import create_tree_receiver
-from worker.api.deploy_images import DeployRoleImageAccess
-from worker.api.registries import json_line, stream_with_json_error
-from worker.api.ssh_agents import AGENT_PATH as AGENT
-from worker.api.ssh_agents import SshAgentBroker
-from worker.api.uploads import stream_request_body
+from worker.api.access.deploy_images import DeployRoleImageAccess
+from worker.api.builds.buildids import UPLOAD_REQUEST, BuildTracker
+from worker.api.builds.buildkit import BuildKitEndpoints
+from worker.api.builds.content import create_tree_receiver
+from worker.api.builds.ssh_agents import AGENT_PATH as AGENT
+from worker.api.builds.ssh_agents import SshAgentBroker
+from worker.api.images.registries import json_line, stream_with_json_error
+from worker.api.transport.uploads import stream_request_body
 from worker.builder.base import (
     BuildClient,
     BuildConfinement,
@@ -57,7 +57,7 @@ from worker.images.distribution.progress import TransferProgressReporter, stream
 from worker.images.store import LocalImageStore
 
 if TYPE_CHECKING:
-    from worker.api.buildstream import BuildKitTraceFormatter, ClassicBuildFormatter, RawBuildEventFormatter
+    from worker.api.builds.buildstream import BuildKitTraceFormatter, ClassicBuildFormatter, RawBuildEventFormatter
     from worker.builder.archives import BuildContextArchives
     from worker.builder.buildkit.exports import BuildExport
     from worker.builder.buildkit.progress import BuildStatusBuffer
@@ -406,7 +406,7 @@ def _create_formatter(
     *,
     quiet: bool,
 ) -> ClassicBuildFormatter | RawBuildEventFormatter | BuildKitTraceFormatter:
-    from worker.api.buildstream import BuildKitTraceFormatter, ClassicBuildFormatter, RawBuildEventFormatter
+    from worker.api.builds.buildstream import BuildKitTraceFormatter, ClassicBuildFormatter, RawBuildEventFormatter
 
     if trace is not None:
         return BuildKitTraceFormatter(trace, progress, quiet=quiet)

@@ -11,7 +11,9 @@ from common.api.http import empty_response, json_response, read_json
 from common.errors import NotFound, ShoalError
 from common.model.base import EngineSpec
 from common.settings import DaemonSettings
-from worker.api.attachment import (
+from worker.api.containers.streams import WebSocketAttachClient, parse_console_size, socket_fd
+from worker.api.http import hijack, stream_content_type
+from worker.api.transport.attachment import (
     DEFAULT_DETACH_KEYS,
     AttachClientConnection,
     AttachOptions,
@@ -19,8 +21,6 @@ from worker.api.attachment import (
     StdioAttachment,
     parse_detach_keys,
 )
-from worker.api.http import hijack, stream_content_type
-from worker.api.streams import WebSocketAttachClient, parse_console_size, socket_fd
 from worker.engine.bundle.exec_spec import ExecRequest
 from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.execs import ExecInstance, ExecManager

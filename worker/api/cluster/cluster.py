@@ -19,10 +19,10 @@ from common.compose.names import STACK_LABEL
 from common.model import Deployment
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.settings import DaemonSettings
+from worker.api.access.preview_access import PreviewAccess
+from worker.api.cluster.used_ports import used_ports_headers
 from worker.api.compose_import import with_compose_projects
-from worker.api.preview_access import PreviewAccess
 from worker.api.tunnel.pool import NodeTunnelPool
-from worker.api.used_ports import used_ports_headers
 from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.containers import ContainerManager
 from worker.images.distribution.distribution import RegistryOperations

@@ -25,7 +25,7 @@ from common.errors import Forbidden, Unauthorized
 from common.identity.tls import ROLES_BY_OU
 from common.protocol.users_api import USER_OU
 from worker.api.http import route_name
-from worker.api.tls import ApiTls
+from worker.api.transport.tls import ApiTls
 from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
 
 METRICS_OU = "shoal-metrics"  # certificate OU that may only read metrics

@@ -14,7 +14,7 @@ from common.protocol.gitops_api import (
     DeployCommitRequest,
     PollRepositoryRequest,
 )
-from worker.api.sandbox_socket import SandboxSocket
+from worker.api.gitops.sandbox_socket import SandboxSocket
 from worker.builder.builder import LocalImageBuilder
 
 
@@ -29,7 +29,7 @@ def routes(builder: LocalImageBuilder, socket: SandboxSocket) -> list[web.RouteD
             return http.json_response(await poll_repository(body, directory))
 
     async def deploy(request: web.Request) -> web.StreamResponse:
-        from worker.api.commit_deploy import CommitDeploy
+        from worker.api.gitops.commit_deploy import CommitDeploy
 
         body = await http.read_json(request, DeployCommitRequest)
         response = http.create_stream_response(request, headers={"Content-Type": "application/json"})

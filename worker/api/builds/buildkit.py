@@ -48,7 +48,7 @@ class BuildKitEndpoints:
         await send_files(client, trace, self._builder, export, image)
 
     async def control(self, request: web.Request) -> web.StreamResponse:
-        from worker.api.http2_bridge import Http2Bridge
+        from worker.api.transport.http2_bridge import Http2Bridge
 
         server, connection = request.protocol._manager, request.transport
         hijacked = await _upgrade_to_http2(request)

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from common import limits
 from common.api.http import ERROR_COUNTS
-from worker.api.protocol_sniffer import ProtocolSniffer
+from worker.api.transport.protocol_sniffer import ProtocolSniffer
 
 CLOSE_DELAY = 1.0  # seconds
 OVERLOADED_STATUS = 503

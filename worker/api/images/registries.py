@@ -16,7 +16,7 @@ from common.api.parse import parse_json
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.protocol.registry_credentials_api import REGISTRY_CREDENTIALS_PATH
 from common.text.image_reference import ImageReference, parse_reference
-from worker.api.deploy_images import DeployRoleImageAccess
+from worker.api.access.deploy_images import DeployRoleImageAccess
 from worker.images.catalog import StoredImage
 from worker.images.distribution.credentials import AUTH_HEADER, credentials_from_headers, try_credentials
 from worker.images.distribution.distribution import RegistryOperations

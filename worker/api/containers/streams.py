@@ -12,8 +12,14 @@ from aiohttp import WSMsgType, web
 from common.api.http import empty_response, query_bool
 from common.errors import Conflict, InvalidArgument, ShoalError
 from common.settings import DaemonSettings
-from worker.api.attachment import DEFAULT_DETACH_KEYS, AttachOptions, AttachOutcome, StdioAttachment, parse_detach_keys
 from worker.api.http import HijackedConnection, hijack, stream_content_type
+from worker.api.transport.attachment import (
+    DEFAULT_DETACH_KEYS,
+    AttachOptions,
+    AttachOutcome,
+    StdioAttachment,
+    parse_detach_keys,
+)
 from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager

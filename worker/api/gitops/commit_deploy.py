@@ -18,8 +18,8 @@ from common.model import SECOND
 from common.protocol.checkout_job import CheckoutJob
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
 from common.text.commits import format_commit
+from worker.api.gitops.sandbox_socket import SandboxSocket
 from worker.api.projects.repository import Checkout, check_out_repository
-from worker.api.sandbox_socket import SandboxSocket
 from worker.builder.builder import LocalImageBuilder
 from worker.host import host
 

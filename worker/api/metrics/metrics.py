@@ -17,7 +17,7 @@ from common.api.metrics import CONTENT_TYPE, MetricsPage
 from common.errors import ShoalError
 from common.settings import DaemonSettings
 from worker.agent.metrics import SessionMetrics
-from worker.api import container_metrics, web_metrics
+from worker.api.metrics import container_metrics, web_metrics
 from worker.disk.pressure import DiskPressureMonitor
 from worker.engine.containers import ContainerManager
 from worker.images.store import LocalImageStore

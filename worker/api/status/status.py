@@ -13,7 +13,7 @@ from common.auth import caller
 from common.errors import ShoalError, error_from_status
 from common.protocol.checkup import ERROR
 from common.responses.status import ProblemJson, StatusJson
-from worker.api.cluster import forward_to_manager
+from worker.api.cluster.cluster import forward_to_manager
 from worker.engine.containers import ContainerManager
 from worker.host import host
 from worker.membership.manager_api import LocalManagerClient

@@ -21,7 +21,7 @@ from common.net.registry_address import is_local_registry, local_registry_domain
 from common.protocol.registry_api import REPOSITORY_OWNER_PATH
 from common.settings import DaemonSettings
 from common.text.image_reference import ImageReference, parse_reference
-from worker.api.preview_access import PreviewAccess
+from worker.api.access.preview_access import PreviewAccess
 from worker.builder.base import BuildConfinement, BuildRequest
 from worker.builder.confinement import forbidden_in_build, foreign_image_error
 from worker.images.catalog import ImageCatalog

@@ -20,7 +20,7 @@ from common.model.base import EngineSpec
 from common.model.target import NODES_PREFIX
 from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
 from common.responses.backups import BackupTargetKeyJson
-from worker.api.backups import VOLUMES_PATH
+from worker.api.backups.backups import VOLUMES_PATH
 from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 from worker.storage.backups.operations import BackupOperations

@@ -30,9 +30,9 @@ from common.protocol.attachment_api import (
     NetworkLookupResponse,
     not_attachable_error,
 )
-from worker.api.cluster import forward_to_manager
-from worker.api.deploy_access import visible_service_ids
-from worker.api.preview_access import PreviewAccess
+from worker.api.access.deploy_access import visible_service_ids
+from worker.api.access.preview_access import PreviewAccess
+from worker.api.cluster.cluster import forward_to_manager
 from worker.api.versions.negotiation import api_version_of_request
 from worker.engine.container.container import SERVICE_LABEL
 from worker.engine.containers import ContainerManager

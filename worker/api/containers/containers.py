@@ -30,8 +30,8 @@ from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.reasons import ErrorCode
 from common.settings import DaemonSettings
 from worker.agent.one_off import claim_container
-from worker.api.preview_access import PreviewAccess
-from worker.api.task_start import FinishedTaskStarter
+from worker.api.access.preview_access import PreviewAccess
+from worker.api.containers.task_start import FinishedTaskStarter
 from worker.api.versions.creation import (
     apply_top_level_runtime,
     check_api_version_support,

@@ -1,4 +1,4 @@
-"""Serves the /images endpoints. Those that contact a registry are in worker/api/registries.py."""
+"""Serves the /images endpoints. Those that contact a registry are in worker/api/images/registries.py."""
 
 from __future__ import annotations
 
@@ -15,9 +15,15 @@ from common.model.container import ContainerConfig
 from common.net.url_fetch import fetch_url
 from common.protocol.references import ImageNeed
 from common.text.image_reference import ImageReference, parse_reference
-from worker.api.deploy_images import DeployRoleImageAccess
-from worker.api.registries import check_platform, json_line, pull_image, requested_platforms, stream_with_json_error
-from worker.api.uploads import stream_request_body
+from worker.api.access.deploy_images import DeployRoleImageAccess
+from worker.api.images.registries import (
+    check_platform,
+    json_line,
+    pull_image,
+    requested_platforms,
+    stream_with_json_error,
+)
+from worker.api.transport.uploads import stream_request_body
 from worker.builder.changes import apply_dockerfile_changes
 from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus

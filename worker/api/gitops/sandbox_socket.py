@@ -15,7 +15,7 @@ from common.auth import caller
 from common.auth.caller import Caller
 from common.errors import Unauthorized
 from common.protocol.checkout_job import SANDBOX_USER_ID
-from worker.api.auth import authorize_route, read_peer_credentials
+from worker.api.access.auth import authorize_route, read_peer_credentials
 from worker.builder.unattended import mark_unattended
 
 

@@ -13,7 +13,7 @@ from common.errors import ShoalError
 from common.masking import mask_credentials
 from common.model import Target
 from common.model.base import EngineSpec
-from worker.api.registries import stream_json_messages
+from worker.api.images.registries import stream_json_messages
 from worker.storage.backups.operations import BackupOperations, TargetRef
 from worker.storage.backups.repository import ProgressMessages
 from worker.storage.backups.snapshots import BackupSnapshot

@@ -13,8 +13,8 @@ from common.errors import InvalidArgument
 from common.model import Target
 from common.model.target import NODES_PREFIX
 from common.protocol.cluster_recovery import RECOVER_PATH, SAVE_BACKUP_PATH, RecoverRequest, SaveBackupRequest
-from worker.api.backup_targets import CreateBackupTargetRequest
-from worker.api.registries import stream_json_messages
+from worker.api.backups.backup_targets import CreateBackupTargetRequest
+from worker.api.images.registries import stream_json_messages
 from worker.storage.backups.repository import ProgressMessages
 from worker.storage.recovery.recovery import ClusterRecovery
 from worker.storage.recovery.saving import ClusterBackupWriter

@@ -13,10 +13,10 @@ from common.errors import Forbidden, InvalidArgument
 from common.protocol.content_transfer import FILES_FROM_CONTENT_PATH, MISSING_CONTENT_PATH, RECOVER_CONTENT_PATH
 from common.responses.project_files import MissingContentJson
 from common.text.image_reference import parse_reference
-from worker.api.deploy_images import DeployRoleImageAccess
+from worker.api.access.deploy_images import DeployRoleImageAccess
 from worker.api.project_files import authorize_stack
 from worker.api.projects.files import ProjectFileStore
-from worker.api.uploads import stream_request_body
+from worker.api.transport.uploads import stream_request_body
 from worker.builder.builder import LocalImageBuilder
 from worker.builder.content import TreeReceiver
 

@@ -1,0 +1,1 @@
+"""Authenticates, restricts and audits API clients."""

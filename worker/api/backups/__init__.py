@@ -1,0 +1,1 @@
+"""Serves backups, their targets and cluster recovery."""

@@ -1,0 +1,1 @@
+"""Serves builds through the classic API and BuildKit's protocol."""

@@ -1,0 +1,1 @@
+"""Serves this node's membership, and forwards cluster requests to its manager."""

@@ -1,0 +1,1 @@
+"""Serves containers, with their files, processes and streams."""

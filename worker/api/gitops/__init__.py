@@ -1,0 +1,1 @@
+"""Polls and deploys followed Git repositories."""

@@ -1,0 +1,1 @@
+"""Serves images and registries."""

@@ -1,0 +1,1 @@
+"""Serves networks, and attaches standalone containers to them."""

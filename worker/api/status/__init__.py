@@ -1,0 +1,1 @@
+"""Serves the status, diagnostics, disk usage and events."""

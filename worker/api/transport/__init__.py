@@ -1,0 +1,1 @@
+"""Handles the API's connections: limits, TLS, HTTP/2 and streams."""
