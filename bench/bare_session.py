@@ -9,10 +9,10 @@ from typing import Any
 from common.protocol.wire import LoadReport, LoadRequest
 from common.settings import DaemonSettings
 from worker.agent.base import SessionMembership, TaskContainerHost
-from worker.agent.client import ManagerSession
 from worker.agent.connection import CurrentConnection
 from worker.agent.metrics import SessionMetrics
-from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.networks.service_networks import ServiceNetworkProgrammer
+from worker.agent.session.client import ManagerSession
 
 
 def _ignore(*_: object, **__: object) -> None:

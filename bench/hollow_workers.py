@@ -25,11 +25,11 @@ from common.protocol.data_path import DataPathProbe, DataPathReport
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Assignments, Complete, FromManager, LogRequest, Peer, ServiceEndpoint
 from common.settings import DaemonSettings
-from worker.agent.assignment_processor import AssignmentProcessor
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.dialer import ManagerDialer
-from worker.agent.logs import TaskLogSender
-from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.logs.logs import TaskLogSender
+from worker.agent.networks.service_networks import ServiceNetworkProgrammer
+from worker.agent.session.assignment_processor import AssignmentProcessor
+from worker.agent.session.dialer import ManagerDialer
 from worker.runtime.base import LogLine, LogReader
 
 CONNECT_BATCH_SIZE = 50

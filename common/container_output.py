@@ -1,6 +1,6 @@
 """Removes a container's output and the command lines of its hooks from an error, because they can contain any credential.
 
-Workers append them to a few fixed phrases (worker/agent/rules.py, worker/engine/lifecycle/commands.py), and managers embed
+Workers append them to a few fixed phrases (worker/agent/tasks/rules.py, worker/engine/lifecycle/commands.py), and managers embed
 those errors in other messages. Matching the phrases also covers stored errors, and the workers of earlier releases.
 """
 

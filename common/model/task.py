@@ -102,14 +102,14 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     port_status: PortStatus | None = None
     healthy: bool = True  # extension: False until the health check passes, and while it fails
     up_since: datetime | None = None  # extension: when the task became RUNNING
-    closed_ports: ClosedPorts | None = None  # extension: see worker/agent/port_watch.py
-    network_use: NetworkUse | None = None  # extension: see worker/agent/network_watch.py
+    closed_ports: ClosedPorts | None = None  # extension: see worker/agent/readiness/port_watch.py
+    network_use: NetworkUse | None = None  # extension: see worker/agent/readiness/network_watch.py
     early_ports: tuple[int, ...] = ()  # extension: the `backend_ports` that are open while the task is not ready yet
     unopened_ports: tuple[int, ...] = ()  # extension: the `backend_ports` that were closed when it counted as ready
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
-    hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/slot_hostname.py)
+    hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/containers/slot_hostname.py)
     dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
     volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
     restore_error: str = ""  # extension: why it started with files that `watch` synced into its mounts

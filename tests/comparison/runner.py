@@ -18,7 +18,7 @@ from tests.comparison.project import DATA_PATHS, Project
 from tests.comparison.targets import Observation, Result, Target
 from tests.harness.shrink import shrink
 from tests.harness.wait import until
-from worker.agent.volume_removal import RETRY_DELAY
+from worker.agent.volumes.volume_removal import RETRY_DELAY
 
 # Nodes delete anonymous volumes after the command has returned. There is no event to wait for if they rightly delete nothing.
 DELETION_WINDOW = 2 * RETRY_DELAY

@@ -35,8 +35,8 @@ from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
 from manager.validation.admission import admit_new_service
 from tests.harness.haproxy import haproxy_config_errors
-from worker.agent import translate
-from worker.agent.templates import build_template_context
+from worker.agent.containers import translate
+from worker.agent.containers.templates import build_template_context
 from worker.proxy import isolation
 from worker.proxy.configuration import render_haproxy_files
 from worker.proxy.layout import CONFIG_FILE

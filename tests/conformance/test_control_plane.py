@@ -41,7 +41,7 @@ from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
-from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.networks.service_networks import ServiceNetworkProgrammer
 
 replace = msgspec.structs.replace
 

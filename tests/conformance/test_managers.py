@@ -38,7 +38,7 @@ from tests.harness.tasks import FakeHost, FixedMembership
 from tests.harness.wait import eventually
 from tests.unit.manager.dispatcher.objects import CLUSTER, make_web_task
 from worker.agent.base import ContainerPhase
-from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.networks.service_networks import ServiceNetworkProgrammer
 
 ROOT = RootIssuer()
 

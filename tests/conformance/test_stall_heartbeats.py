@@ -16,8 +16,8 @@ from tests.harness.leases import LeaseHarness, fake_container, make_volume_place
 from tests.harness.serving import background_tasks
 from tests.harness.sessions import ScriptedManager, SessionHarness
 from tests.harness.wait import eventually
-from worker.agent import stall_heartbeats
-from worker.agent.stall_heartbeats import StallHeartbeats
+from worker.agent.session import stall_heartbeats
+from worker.agent.session.stall_heartbeats import StallHeartbeats
 from worker.storage.fencing.deadline_file import read_fencing_deadlines
 
 HELLO = wire.Hello(node_id="node", description=NodeDescription(hostname="box"), instance="run")

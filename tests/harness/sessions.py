@@ -16,8 +16,8 @@ from common.protocol.wire import Hello, LogChunk, StatusBatch, Welcome
 from common.settings import DaemonSettings
 from tests.harness.serving import background_tasks, serving
 from tests.harness.tasks import FakeHost, FixedMembership
-from worker.agent.client import ManagerSession
-from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.networks.service_networks import ServiceNetworkProgrammer
+from worker.agent.session.client import ManagerSession
 
 TIMEOUT = 5.0  # seconds
 

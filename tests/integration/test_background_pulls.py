@@ -18,7 +18,7 @@ from tests.harness.image_store import image_store, load
 from tests.harness.images import archive, layer
 from tests.harness.registry import FakeRegistry
 from tests.harness.tasks import task
-from worker.agent.standby_images import StandbyImages
+from worker.agent.images.standby_images import StandbyImages
 from worker.api.images.image_presence import has_image
 from worker.compose_import.images import check_image_name_free, prefetch_image, take_image
 from worker.images.distribution.distribution import RegistryOperations

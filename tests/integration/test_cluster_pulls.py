@@ -19,10 +19,10 @@ from tests.harness.images import archive, layer
 from tests.harness.peer_cluster import PeerCluster, PeerNode
 from tests.harness.registry import OCI, FakeRegistry
 from tests.harness.tasks import task
-from worker.agent.accepted_images import AcceptedImageReporter
-from worker.agent.image_access import authorize_task_images
-from worker.agent.images import ensure_task_images
-from worker.agent.standby_images import StandbyImages
+from worker.agent.images.accepted_images import AcceptedImageReporter
+from worker.agent.images.image_access import authorize_task_images
+from worker.agent.images.images import ensure_task_images
+from worker.agent.images.standby_images import StandbyImages
 from worker.images.distribution import origin, retry
 from worker.images.distribution.confined import confine_registry_requests
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials, encode_auth_header

@@ -23,7 +23,7 @@ from tests.harness.image_store import image_store
 from tests.harness.images import layer
 from tests.harness.registry import OCI, FakeRegistry
 from tests.harness.tasks import make_assignments, task
-from worker.agent.image_access import authorize_task_images
+from worker.agent.images.image_access import authorize_task_images
 from worker.api.projects.cluster_images import ClusterImageLookup
 from worker.api.projects.images import describe_bypassed_builds, pin_deployment_images
 from worker.engine.container.container import SERVICE_LABEL

@@ -13,7 +13,7 @@ from tests.harness.image_store import image_store, load
 from tests.harness.images import archive, layer
 from tests.harness.registry import FakeRegistry
 from tests.harness.tasks import task
-from worker.agent import images
+from worker.agent.images import images
 from worker.images.distribution.distribution import RegistryOperations
 from worker.images.store import LocalImageStore
 

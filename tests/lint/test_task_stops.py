@@ -36,5 +36,5 @@ def test_only_one_function_stops_tasks() -> None:
         "manager/loops/services/restart.py: _inherit_restart_history",
         "manager/loops/services/restart.py: _start_when_due",
         # This changes only the worker's copy.
-        "worker/agent/task_volumes.py: set_desired",
+        "worker/agent/volumes/task_volumes.py: set_desired",
     }, "call shut_down_task or remove_task, which record the reason"

@@ -25,7 +25,7 @@ from manager.state.vault import Vault
 from manager.store.base import CommitEvent, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.worker import Behavior, Fault
-from worker.agent.network_watch import NetworkObservation, merge_network_use
+from worker.agent.readiness.network_watch import NetworkObservation, merge_network_use
 
 ROUTE = {"x-shoal": {"web": "shop.example.com:80"}}
 UPLOADS = {"volumes": ["uploads:/uploads"]}

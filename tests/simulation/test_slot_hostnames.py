@@ -13,8 +13,8 @@ from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_slot_pins import bind, deploy, scale_to_zero_and_back, service, update, with_container
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.rules import TrackedTask, next_status
-from worker.agent.slot_hostname import derive_slot_hostname, hostname_to_report
+from worker.agent.containers.slot_hostname import derive_slot_hostname, hostname_to_report
+from worker.agent.tasks.rules import TrackedTask, next_status
 
 RANDOM_HOSTNAME = "0123456789ab"
 

@@ -45,7 +45,7 @@ class ObservedContainer(msgspec.Struct, frozen=True, kw_only=True):
     exit_message: str = ""  # final output of a failed container
     fencing_reason: str = ""  # set if this node stopped the container to fence it
     awaited_service: str = ""  # it cannot start until this service runs, whose namespace it shares
-    has_lost_namespace: bool = False  # see worker/agent/shared_namespaces.py
+    has_lost_namespace: bool = False  # see worker/agent/containers/shared_namespaces.py
     manually_stopped: bool = False  # by a user
     stopped_by_daemon: bool = False  # possibly by the one before a restart
     stopped_by_shutdown: bool = False  # of the host

@@ -19,31 +19,31 @@ from common.net.tcp_sockets import TcpSocket, process_net_dir, read_tcp_sockets
 from common.project_paths import CONFIG_FILE, PATH_KIND_LABEL
 from common.protocol.wire import Assignments, LogRequest
 from common.settings import DaemonSettings
-from worker.agent import translate
-from worker.agent.accepted_images import AcceptedImageReporter
-from worker.agent.anonymous_volumes import SlotAnonymousVolumes
-from worker.agent.archived_logs import read_archived_logs
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.description import describe_local_node
-from worker.agent.docker_socket import with_daemon_socket
-from worker.agent.exit_message import read_exit_message
-from worker.agent.files import TaskSecretConfigFiles
-from worker.agent.hooks import POST_START_EVENT, LifecycleHooks
-from worker.agent.image_access import authorize_task_images
-from worker.agent.images import ensure_task_images
-from worker.agent.manual_stop import ManualStopHandler, TaskDrainer
-from worker.agent.naming import claim_container_name
-from worker.agent.one_off import kill_if_abandoned, wait_for_claim
+from worker.agent.containers import translate
+from worker.agent.containers.docker_socket import with_daemon_socket
+from worker.agent.containers.exit_message import read_exit_message
+from worker.agent.containers.files import TaskSecretConfigFiles
+from worker.agent.containers.hooks import POST_START_EVENT, LifecycleHooks
+from worker.agent.containers.manual_stop import ManualStopHandler, TaskDrainer
+from worker.agent.containers.naming import claim_container_name
+from worker.agent.containers.one_off import kill_if_abandoned, wait_for_claim
+from worker.agent.containers.shared_namespaces import SharedNamespaces, find_owner_services
+from worker.agent.containers.start_check import check_container_can_start, waits_for_running_task
+from worker.agent.containers.templates import build_template_context, task_name
+from worker.agent.images.accepted_images import AcceptedImageReporter
+from worker.agent.images.image_access import authorize_task_images
+from worker.agent.images.images import ensure_task_images
+from worker.agent.logs.archived_logs import read_archived_logs
+from worker.agent.paths.project_mounts import ProjectMountPreparer
 from worker.agent.preview_removal import PreviewDataRemover
-from worker.agent.project_mounts import ProjectMountPreparer
-from worker.agent.shared_namespaces import SharedNamespaces, find_owner_services
-from worker.agent.slot_volume_retention import SlotVolumeRetention
-from worker.agent.start_check import check_container_can_start, waits_for_running_task
-from worker.agent.task_volumes import TaskVolumes
-from worker.agent.templates import build_template_context, task_name
-from worker.agent.unix_sockets import list_socket_mounts
-from worker.agent.volumes_from import resolve_volumes_from
-from worker.agent.web_port import default_web_port
+from worker.agent.readiness.unix_sockets import list_socket_mounts
+from worker.agent.readiness.web_port import default_web_port
+from worker.agent.status.description import describe_local_node
+from worker.agent.volumes.anonymous_volumes import SlotAnonymousVolumes
+from worker.agent.volumes.slot_volume_retention import SlotVolumeRetention
+from worker.agent.volumes.task_volumes import TaskVolumes
+from worker.agent.volumes.volumes_from import resolve_volumes_from
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import MountPoint
 from worker.engine.containers import ContainerManager

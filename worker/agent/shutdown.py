@@ -22,8 +22,8 @@ import structlog
 from common.aio.supervise import describe_failure
 from common.aio.timeouts import wait_event
 from common.errors import ShoalError
-from worker.agent.node_health import NodeHealthMonitor
 from worker.agent.shutdown_reporter import ShutdownReporter
+from worker.agent.status.node_health import NodeHealthMonitor
 from worker.engine.container.container import Container
 from worker.engine.containers import ContainerManager
 from worker.engine.lifecycle.freezer import is_suspended_past_deadline

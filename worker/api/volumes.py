@@ -16,8 +16,8 @@ from common.model.base import EngineSpec
 from common.project_paths import stack_of_project_volume
 from common.protocol.references import PruneCandidate, ReferenceQuery
 from common.volume_retention import is_kept_for_service
-from worker.agent.anonymous_volumes import VERSION_LABEL
-from worker.agent.slot_volume_retention import read_slot_volume
+from worker.agent.volumes.anonymous_volumes import VERSION_LABEL
+from worker.agent.volumes.slot_volume_retention import read_slot_volume
 from worker.api.access.preview_access import PreviewAccess
 from worker.host.events import EventBus
 from worker.membership.manager_api import LocalManagerClient

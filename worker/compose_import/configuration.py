@@ -18,8 +18,8 @@ from common.compose.names import STACK_LABEL, Sections
 from common.model import ServiceSpec, Task
 from common.model.compose_import import ComposeContainer, FoundComposeProject, ImportDifference
 from common.protocol.compose_import_api import digest_value
-from worker.agent.templates import TaskTemplateContext
-from worker.agent.translate import container_config, host_config
+from worker.agent.containers.templates import TaskTemplateContext
+from worker.agent.containers.translate import container_config, host_config
 from worker.compose_import.engine import Document
 
 _COMPARED_ELSEWHERE = {"Image", "Env", "Binds", "Mounts", "Volumes", "VolumesFrom", "NetworkMode", "Links"}

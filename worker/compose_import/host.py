@@ -20,7 +20,7 @@ from common.projectfiles.node_files import format_files
 from common.settings import DaemonSettings
 from common.text.sizes import format_size
 from common.volume_retention import is_deleted_with_import
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.agent.volumes.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.compose_import.copying import PathCopy, measure_source
 from worker.compose_import.engine import ComposeEngine, connect_engine
 from worker.compose_import.images import (

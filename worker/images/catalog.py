@@ -36,7 +36,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     `collection` is set while only deploys and tasks have pulled, built, tagged or pushed the image (worker/disk/image_collector.py).
     `pulled_at` is when a user last pulled it by tag, which lets a service with data switch to it (manager/stacks/services/moved_tags.py).
-    `authorized_stacks` have proved their access to a private image (worker/agent/image_access.py).
+    `authorized_stacks` have proved their access to a private image (worker/agent/images/image_access.py).
     `pulled_tags` were last pointed at the image by a pull, rather than by a build, a load or a user. Some may have moved on since.
     `source_blobs` are kept for other nodes, by repository: its manifest and layer blobs, if `manifest` lists another compression.
     `preview_id` identifies the preview whose build created the image (worker/builder/previews.py).

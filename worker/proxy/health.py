@@ -1,6 +1,6 @@
 """Manages the health URL that load balancers poll. HAProxy serves it, so it keeps responding while the daemon restarts.
 
-worker/agent/node_health.py decides the state. It is the only entry of a map, which changes without a reload.
+worker/agent/status/node_health.py decides the state. It is the only entry of a map, which changes without a reload.
 """
 
 from __future__ import annotations

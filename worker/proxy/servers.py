@@ -123,7 +123,7 @@ class ProxyServers:
     async def release_removed_tasks(self) -> None:
         """Close the connections to removed tasks as their requests finish, until canceled.
 
-        A task is not stopped while it has connections (worker/agent/draining.py), and HAProxy would keep them in its pool for many
+        A task is not stopped while it has connections (worker/agent/networks/draining.py), and HAProxy would keep them in its pool for many
         seconds. It has no command for this, but it empties a server's pool whenever the server's address changes.
 
         A request to a node that has lost power would never finish. Its connection is aborted, which makes HAProxy retry it.

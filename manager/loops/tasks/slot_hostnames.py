@@ -1,4 +1,4 @@
-"""Stores the hostnames that tasks pass on to their successors (worker/agent/slot_hostname.py)."""
+"""Stores the hostnames that tasks pass on to their successors (worker/agent/containers/slot_hostname.py)."""
 
 from __future__ import annotations
 

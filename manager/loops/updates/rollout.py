@@ -443,7 +443,7 @@ def _waits_for_loading(service: Service, config: UpdatePolicy) -> bool:
 
 
 def _find_loading_tasks(view: StoreView, service: Service, tasks: Sequence[Task]) -> list[Task]:
-    """Return the new tasks that are still loading (worker/agent/loading_watch.py), unless another one has settled."""
+    """Return the new tasks that are still loading (worker/agent/readiness/loading_watch.py), unless another one has settled."""
     loading = []
     for task in tasks:
         if task.spec_version != service.spec_version or not should_task_run(task) or not _is_running(task):

@@ -20,8 +20,8 @@ from common.model import NodeDescription, Task, TaskState, VolumePlacement, Volu
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from tests.harness.storage import create_quiescer
-from worker.agent.task_volumes import TaskVolumes
-from worker.agent.volume_removal import VolumeRemover
+from worker.agent.volumes.task_volumes import TaskVolumes
+from worker.agent.volumes.volume_removal import VolumeRemover
 from worker.host.events import EventBus
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit
 from worker.storage.replication.replicator import VolumeReplicator

@@ -15,7 +15,7 @@ from manager.loops.volumes import volume_failover, volume_lineage, volume_moves
 from manager.state.volumes import volume_lineage as lineage_rules
 from tests.simulation.data_safety.model import OPERATION_WEIGHTS, DataSafetyModel, SilentDataLoss
 from tests.simulation.data_safety.world import simulated_database_cluster
-from worker.agent.task_volumes import TaskVolumes
+from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.storage.replication.inventory import VolumeInventory
 
 SEED_COUNT = int(os.environ.get("SHOAL_DATA_SEEDS", "20"))

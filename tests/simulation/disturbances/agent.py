@@ -15,7 +15,7 @@ from tests.simulation.disturbances.containers import Container, Runtime
 from tests.simulation.disturbances.processes import Process, ProcessLoop
 from tests.simulation.disturbances.volume import NodeVolume
 from tests.simulation.worker import Behavior, Fault, Transition, next_transition
-from worker.agent.outbox import TaskStatusOutbox
+from worker.agent.tasks.outbox import TaskStatusOutbox
 from worker.storage.fencing.lease import VolumeLease
 
 START_TIME = 1.0  # seconds until a container serves

@@ -14,7 +14,7 @@ from common.aio.change_signal import ChangeSignal
 from common.aio.timeouts import wait_event
 from common.model import Task
 from common.model.container import ContainerConfig
-from worker.agent.translate import container_spec
+from worker.agent.containers.translate import container_spec
 from worker.engine.container.container import TASK_LABEL
 from worker.engine.container.record import ContainerState, MountPoint
 from worker.engine.lifecycle import freezer

@@ -1,6 +1,6 @@
 """Runs a node's daemon: the real dialer, connection, assignment stream, lease, isolation monitor and standby pulls.
 
-They are wired as in worker/daemon.py and worker/agent/client.py.
+They are wired as in worker/daemon.py and worker/agent/session/client.py.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from tests.simulation.disturbances.manager import MANAGER_PORT, Manager
 from tests.simulation.disturbances.network import host_of
 from tests.simulation.disturbances.processes import Process
 from tests.simulation.disturbances.volume import NodeVolume
-from worker.agent.accepted_images import AcceptedImageReporter
-from worker.agent.assignment_processor import AssignmentProcessor
-from worker.agent.assignments import AssignmentSet
 from worker.agent.connection import CurrentConnection, ManagerConnection, _receive_welcome
-from worker.agent.dialer import SESSION_ERRORS, ManagerDialer
-from worker.agent.images import ensure_task_images
-from worker.agent.standby_images import StandbyImages
+from worker.agent.images.accepted_images import AcceptedImageReporter
+from worker.agent.images.images import ensure_task_images
+from worker.agent.images.standby_images import StandbyImages
+from worker.agent.session.assignment_processor import AssignmentProcessor
+from worker.agent.session.assignments import AssignmentSet
+from worker.agent.session.dialer import SESSION_ERRORS, ManagerDialer
 from worker.storage.fencing.isolation import IsolationMonitor
 from worker.storage.fencing.lease import VolumeLease
 from worker.storage.fencing.peer_lease_client import PEER_RESPONSE_TIMEOUT, VolumePeerLeaseClient

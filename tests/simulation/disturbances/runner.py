@@ -40,7 +40,7 @@ def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: No
     with (
         TemporaryDirectory() as directory,
         patch("common.ids.secrets", SimpleNamespace(token_bytes=generator.randbytes, choice=generator.choice)),
-        patch("worker.agent.dialer.random", generator),
+        patch("worker.agent.session.dialer.random", generator),
         simulated_kernel(lambda lease_directory: world.runtimes[lease_directory.parent.name]),
     ):
         world = World(loop, generator, Path(directory), hosts, application, log_event)

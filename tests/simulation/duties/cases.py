@@ -27,7 +27,8 @@ from manager.loops.services.schedules import CronLoop
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
-from worker.agent import preview_removal, volume_removal
+from worker.agent import preview_removal
+from worker.agent.volumes import volume_removal
 from worker.builder.pruning import BuildCache
 from worker.disk.image_collector import UnusedImageCollector
 from worker.disk.pressure import DiskPressureMonitor

@@ -46,7 +46,7 @@ class TaskFiles:
         return {row.removeprefix(inside) for row in rows if row.startswith(inside)}
 
     def _attach_anonymous_volume(self, service: Service, task: Task) -> str:
-        """Stand in for worker/agent/anonymous_volumes.py, and for the node's report."""
+        """Stand in for worker/agent/volumes/anonymous_volumes.py, and for the node's report."""
         self._world.commit(PutObject(replace(task, status=replace(task.status, volume_paths=(IMAGE_VOLUME,)))))
         node = self._world.view.get(Node, task.node_id)
         volumes = dict(node.description.current_anonymous_volumes)

@@ -268,7 +268,7 @@ class World(Simulation):
         self._schedule_sync()
 
     def _deliver_files(self, task: Task, *, is_starting: bool) -> None:
-        """Stand in for worker/agent/project_mounts.py."""
+        """Stand in for worker/agent/paths/project_mounts.py."""
         service = self.view.get(Service, task.service_id)
         if service is None or not should_task_run(task):
             return
@@ -417,7 +417,7 @@ class World(Simulation):
                 self.commit(*changes)
 
     def report_network_use(self, node: str) -> None:
-        """Stand in for worker/agent/network_watch.py, which also scans the tasks that an older release started."""
+        """Stand in for worker/agent/readiness/network_watch.py, which also scans the tasks that an older release started."""
         for task in self._started_tasks(node):
             if task.status.state is TaskState.RUNNING and not task.status.network_use:
                 status = replace(task.status, network_use=self._network_use(task))

@@ -12,7 +12,7 @@ from manager.findings.finding import Finding, Kind
 from manager.stacks.history.history import build_stack_history
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
-from worker.agent.exit_message import describe_oom_kill
+from worker.agent.containers.exit_message import describe_oom_kill
 
 EXIT = "task: non-zero exit (1)"
 FAILURE = f"{EXIT}: bad password hunter2"

@@ -110,8 +110,8 @@ import manager.store.transaction
 import manager.validation.preview_limits
 import manager.validation.swarm
 import shoal.data_format
-import worker.agent.actions
 import worker.agent.base
+import worker.agent.tasks.actions
 import worker.api.backups.backup_targets
 import worker.api.backups.backups
 import worker.api.builds.build
@@ -500,7 +500,7 @@ API: dict[str, Any] = {
     "dashboard ticket request": cli.dashboard.server.DashboardLoginRequest,
     "editable revision": common.protocol.editable_revision.EditableRevision,
     "dashboard compose file request": worker.api.dashboard.ComposeTextRequest,
-    "task action metric label": worker.agent.actions.TaskActionKind,
+    "task action metric label": worker.agent.tasks.actions.TaskActionKind,
 }
 
 # Formats that other programs define. A newly read field of theirs may be required.
@@ -630,8 +630,8 @@ INTERNAL: tuple[type, ...] = (
     worker.runtime.base.ExitStatus,
     worker.runtime.base.ExecSpec,
     worker.runtime.base.LogLine,
-    worker.agent.actions.TaskAction,
-    worker.agent.actions.TaskActionResult,
+    worker.agent.tasks.actions.TaskAction,
+    worker.agent.tasks.actions.TaskActionResult,
     worker.agent.base.ObservedContainer,
     worker.proxy.accesslog.AccessLogNameMap,
     worker.proxy.plan.ProxyInputs,

@@ -29,7 +29,7 @@ from common.errors import InvalidArgument, NotFound, Unsupported
 from common.model.container import ContainerConfig, HostConfig, NetworkingConfig
 from common.reasons import ErrorCode
 from common.settings import DaemonSettings
-from worker.agent.one_off import claim_container
+from worker.agent.containers.one_off import claim_container
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.containers.task_start import FinishedTaskStarter
 from worker.api.versions.creation import (

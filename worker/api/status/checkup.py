@@ -25,7 +25,7 @@ from common.protocol.checkup import (
 )
 from common.protocol.checkup import CheckupReport as CheckupResponse
 from common.protocol.wire import NetworkRequest
-from worker.agent.diagnosis import build_doctor_report
+from worker.agent.status.diagnosis import build_doctor_report
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.host import host
 from worker.membership.manager_api import LocalManagerClient

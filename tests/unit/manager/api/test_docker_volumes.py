@@ -10,7 +10,7 @@ from manager.findings.advice import advice_findings
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.deploys import deploy
-from worker.agent.docker_volumes import list_docker_volumes
+from worker.agent.volumes.docker_volumes import list_docker_volumes
 
 WARNING = "volume shop_data starts empty, although Docker has a volume of that name on"
 SERVICES = {"db": {"volumes": ["data:/data"]}}

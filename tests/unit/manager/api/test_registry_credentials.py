@@ -29,7 +29,7 @@ from tests.harness.controllers import SteppedController
 from tests.harness.findings import list_alerts, list_findings
 from tests.unit.manager.api.api import NODE, POOLS, Api
 from tests.unit.manager.api.test_service_credentials import app_service_spec, encode_auth_header
-from worker.agent.images import select_pull_credentials
+from worker.agent.images.images import select_pull_credentials
 
 REGISTRY_HOST = "registry.example.com"
 CREDENTIALS = {"Registry": f"https://{REGISTRY_HOST}/v2/", "Username": "robot", "Password": "hush"}

@@ -14,7 +14,7 @@ from common.text.image_reference import parse_reference
 from manager.api.images import registry_auth
 from manager.dispatcher.registry_auth import unseal_service_credentials
 from tests.unit.manager.api.api import Api, open_manager_api
-from worker.agent.images import select_pull_credentials
+from worker.agent.images.images import select_pull_credentials
 
 
 def encode_auth_header(password: str) -> str:

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from common.model import NodeDescription
-from worker.agent.anonymous_volume_report import MAX_REPORT_SIZE, AnonymousVolumeReporter
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.agent.volumes.anonymous_volume_report import MAX_REPORT_SIZE, AnonymousVolumeReporter
+from worker.agent.volumes.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
 from worker.engine.container.container import SERVICE_NAME_LABEL
 from worker.engine.spec.mounts import MOUNT_PATH_LABEL
 

@@ -12,8 +12,8 @@ from common.errors import NotFound
 from common.model import ContainerSpec, Task, TaskSpec, TaskState, Version
 from common.model.container import HostConfig
 from common.protocol.wire import Assignments
-from worker.agent.anonymous_volumes import SUPERSEDED_LABEL, SlotAnonymousVolumes
-from worker.agent.translate import task_labels
+from worker.agent.containers.translate import task_labels
+from worker.agent.volumes.anonymous_volumes import SUPERSEDED_LABEL, SlotAnonymousVolumes
 from worker.engine.container.record import ContainerState
 from worker.engine.spec.mounts import InheritedStorage, anonymous_volume, inherit_volume
 from worker.volumes.base import VolumeInfo

@@ -13,7 +13,7 @@ from common.compose.names import STACK_LABEL
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from common.protocol.wire import ArchiveSelector, LogRequest
 from common.settings import DaemonSettings
-from worker.agent.archived_logs import read_archived_logs
+from worker.agent.logs.archived_logs import read_archived_logs
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 from worker.engine.container.log_archive import TaskLogArchive, select_logs_to_keep
 from worker.runtime import log_search

@@ -15,7 +15,7 @@ from common.protocol.wire import (
     is_digest_mismatch,
 )
 from tests.harness.tasks import make_assignments, network, task
-from worker.agent.assignments import AssignmentSequenceGap, AssignmentSet
+from worker.agent.session.assignments import AssignmentSequenceGap, AssignmentSet
 
 SECRET = Secret(id="s", spec=SecretSpec(name="password", data=b"hunter2"))
 

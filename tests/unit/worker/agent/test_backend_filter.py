@@ -6,7 +6,7 @@ import pytest
 
 from common.protocol.wire import Assignments, Backend, ServiceEndpoint
 from tests.harness import virtual_time
-from worker.agent.backend_filter import HANDOVER_DELAY, POLL_INTERVAL, UnreachableBackendFilter
+from worker.agent.session.backend_filter import HANDOVER_DELAY, POLL_INTERVAL, UnreachableBackendFilter
 from worker.network.liveness.losses import TaskAddress
 
 BRIEFLY = 2.5 * POLL_INTERVAL

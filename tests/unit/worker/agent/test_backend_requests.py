@@ -14,9 +14,9 @@ from common.model.task import NetworkUse
 from common.net.tcp_sockets import CLOSE_WAIT, ESTABLISHED, LISTEN, TcpSocket
 from common.protocol.wire import Assignments, Backend, ServiceEndpoint
 from tests.harness import virtual_time
-from worker.agent.draining import CONNECTION_DRAIN_TIMEOUT, VIP_DRAIN_TIME
-from worker.agent.executor import TaskActionExecutor
-from worker.agent.network_watch import NetworkObservation, NetworkUseWatcher, merge_network_use
+from worker.agent.networks.draining import CONNECTION_DRAIN_TIMEOUT, VIP_DRAIN_TIME
+from worker.agent.readiness.network_watch import NetworkObservation, NetworkUseWatcher, merge_network_use
+from worker.agent.tasks.executor import TaskActionExecutor
 from worker.network.services.balance import nft_frontend_update_script
 from worker.network.services.vip_plan import vips_by_network
 from worker.proxy.sites import build_proxy_sites, compute_task_weights

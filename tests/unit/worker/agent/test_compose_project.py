@@ -9,8 +9,8 @@ from common.errors import InvalidArgument
 from common.model import NodeDescription
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from tests.harness.tasks import task
-from worker.agent.compose_project import compose_labels
-from worker.agent.templates import build_template_context
+from worker.agent.containers.compose_project import compose_labels
+from worker.agent.containers.templates import build_template_context
 
 NODE = NodeDescription(hostname="host1")
 LABELS = {COMPOSE_MODE_LABEL: "true", STACK_LABEL: "shop", "tier": "front"}

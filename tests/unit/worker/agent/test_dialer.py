@@ -8,8 +8,8 @@ import pytest
 from common.errors import Unavailable
 from tests.harness import virtual_time
 from tests.harness.wait import eventually
-from worker.agent import dialer
-from worker.agent.dialer import ManagerDialer, order_managers
+from worker.agent.session import dialer
+from worker.agent.session.dialer import ManagerDialer, order_managers
 
 LOCAL_MANAGER = "unix:///run/manager.sock"
 MANAGERS = [LOCAL_MANAGER, "a:1", "b:1", "c:1"]

@@ -9,7 +9,7 @@ from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model.container import HostConfig
 from common.model.shared import Mount
 from tests.harness.tasks import task
-from worker.agent.docker_socket import with_daemon_socket
+from worker.agent.containers.docker_socket import with_daemon_socket
 
 SOURCES = ["/var/run/docker.sock", "/run/docker.sock", "/srv/docker.sock"]
 MAPPED_SOURCES = ["/run/a.sock", "/run/a.sock", "/srv/docker.sock"]

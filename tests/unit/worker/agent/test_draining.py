@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from common.protocol import wire
-from worker.agent import draining
-from worker.agent.draining import ConnectionDrainer
+from worker.agent.networks import draining
+from worker.agent.networks.draining import ConnectionDrainer
 
 
 class FakeManager:

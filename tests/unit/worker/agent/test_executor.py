@@ -13,11 +13,11 @@ from common.errors import NotFound, Unavailable
 from common.protocol.wire import Assignments
 from tests.harness.tasks import FakeHost, task
 from tests.harness.wait import eventually
-from worker.agent import executor
-from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.executor import STARTS_PER_CPU, TaskActionExecutor
 from worker.agent.metrics import SessionMetrics
+from worker.agent.tasks import executor
+from worker.agent.tasks.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.tasks.executor import STARTS_PER_CPU, TaskActionExecutor
 
 
 async def execute_actions(host: FakeHost, *actions: TaskAction) -> list[TaskActionResult]:

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.harness.tasks import FakeLog
-from worker.agent.exit_message import read_exit_message
+from worker.agent.containers.exit_message import read_exit_message
 from worker.engine.container.record import ContainerHealth, ContainerState, HealthProbeResult
 from worker.engine.lifecycle.commands import MAX_SUMMARY_LENGTH
 from worker.runtime.base import LogLine

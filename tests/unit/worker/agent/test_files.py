@@ -12,8 +12,8 @@ from common.model.service import ConfigReference, FileTarget, SecretReference
 from common.model.shared import Driver
 from common.protocol.wire import Assignments
 from tests.harness.tasks import make_assignments, task
-from worker.agent import files as files_module
-from worker.agent.files import SecretOrConfigFile, TaskSecretConfigFiles, task_secret_and_config_files
+from worker.agent.containers import files as files_module
+from worker.agent.containers.files import SecretOrConfigFile, TaskSecretConfigFiles, task_secret_and_config_files
 
 NODE = NodeDescription(hostname="host1")
 GO_TEMPLATE_DRIVER = Driver(name="golang")

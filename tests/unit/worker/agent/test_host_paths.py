@@ -10,8 +10,8 @@ import pytest
 from common.model import NodeDescription
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from common.protocol.wire import Assignments
-from worker.agent import host_paths
-from worker.agent.host_paths import HostPathReporter
+from worker.agent.volumes import host_paths
+from worker.agent.volumes.host_paths import HostPathReporter
 from worker.host.bind_sources import create_bind_source, inspect_host_path
 
 

@@ -8,7 +8,7 @@ from common.model import Secret, SecretSpec, TaskState
 from common.protocol.assignment_journal import MIN_APPEND_BUDGET
 from common.protocol.wire import Assignments, Complete, Incremental
 from tests.harness.tasks import make_assignments, task
-from worker.agent.assignments import AssignmentSet
+from worker.agent.session.assignments import AssignmentSet
 
 
 @pytest.fixture

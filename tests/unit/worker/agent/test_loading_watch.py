@@ -12,7 +12,7 @@ from common.model.task import LOADING_MESSAGE
 from tests.harness import virtual_time
 from tests.harness.wait import until
 from tests.unit.worker.agent.test_readiness import NOW, StartedTask
-from worker.agent.loading_watch import LoadingWatcher
+from worker.agent.readiness.loading_watch import LoadingWatcher
 from worker.runtime.process import has_busy_thread
 
 

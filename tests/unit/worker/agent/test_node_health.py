@@ -10,7 +10,7 @@ from common.model import NodeDescription, Task, TaskState, WebRoute
 from common.protocol.wire import LOAD_BALANCER_NOTICE_TIME, Assignments, Backend, Peer, ServiceEndpoint
 from tests.harness import virtual_time
 from worker.agent.connection import CurrentConnection
-from worker.agent.node_health import REMOVAL_TIMEOUT, NodeHealthMonitor
+from worker.agent.status.node_health import REMOVAL_TIMEOUT, NodeHealthMonitor
 from worker.engine.container.container import SERVICE_LABEL
 from worker.network.liveness.losses import TaskAddress
 from worker.proxy.health import NodeHealth

@@ -9,7 +9,7 @@ import pytest
 from common.errors import Unavailable
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from tests.harness import virtual_time
-from worker.agent.one_off import CLAIM_TIMEOUT, wait_for_claim
+from worker.agent.containers.one_off import CLAIM_TIMEOUT, wait_for_claim
 
 
 def test_node_waits_only_while_the_upload_makes_progress() -> None:

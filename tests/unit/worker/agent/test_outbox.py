@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from common.model import TaskState, TaskStatus
-from worker.agent import outbox as outboxes
-from worker.agent.outbox import MAX_BATCH_SIZE, TaskStatusOutbox
+from worker.agent.tasks import outbox as outboxes
+from worker.agent.tasks.outbox import MAX_BATCH_SIZE, TaskStatusOutbox
 
 
 def statuses(state: TaskState, *ids: str) -> dict[str, TaskStatus]:

@@ -13,7 +13,7 @@ from common.protocol.wire import ServiceEndpoint
 from tests.harness import virtual_time
 from tests.harness.tasks import task
 from tests.unit.worker.agent.test_readiness import StartedTask, tcp_socket
-from worker.agent.port_watch import PortWatcher, find_closed_ports, published_target_ports
+from worker.agent.readiness.port_watch import PortWatcher, find_closed_ports, published_target_ports
 
 
 def test_report_names_closed_loopback_and_open_ports() -> None:

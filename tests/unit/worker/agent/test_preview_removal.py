@@ -15,7 +15,7 @@ from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from tests.harness.storage import create_quiescer
 from worker.agent.preview_removal import PreviewDataRemover
-from worker.agent.volume_removal import VolumeRemover
+from worker.agent.volumes.volume_removal import VolumeRemover
 from worker.engine.container.log_archive import ArchivedTask, TaskLogArchive
 from worker.host.events import EventBus
 from worker.storage.replication.replica_store import _DATA_DIR, _METADATA_FILE, ReplicaMetadata

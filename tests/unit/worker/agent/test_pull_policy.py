@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.errors import NotFound
 from common.text.image_reference import ImageReference
 from tests.harness.tasks import make_assignments, task
-from worker.agent.images import ensure_task_images
+from worker.agent.images.images import ensure_task_images
 
 DIGEST = f"app@sha256:{'0' * 64}"
 

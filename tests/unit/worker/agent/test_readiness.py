@@ -23,12 +23,12 @@ from common.net.tcp_sockets import (
 )
 from common.protocol.wire import ServiceEndpoint
 from tests.harness.tasks import make_assignments, network, observed_container, task
-from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase
-from worker.agent.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
-from worker.agent.network_watch import NetworkObservation
-from worker.agent.readiness import FEWER_PORTS_TIMEOUT, OTHER_PORTS_TIMEOUT
-from worker.agent.reconciler import TaskReconciler
+from worker.agent.networks.draining import MAX_WAIT_WHILE_HELD, request_wait_limit, wait_for_requests
+from worker.agent.readiness.network_watch import NetworkObservation
+from worker.agent.readiness.readiness import FEWER_PORTS_TIMEOUT, OTHER_PORTS_TIMEOUT
+from worker.agent.tasks.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.tasks.reconciler import TaskReconciler
 
 PORT_TIMEOUT = timedelta(minutes=5)
 NOW = datetime(2024, 5, 1, tzinfo=UTC)

@@ -15,10 +15,10 @@ from common.model.task import RESTARTING_MESSAGE
 from common.protocol.wire import Assignments
 from common.reasons import Reason
 from tests.harness.tasks import make_assignments, network, observed_container, task
-from worker.agent.actions import TaskAction, TaskActionKind, TaskActionResult
 from worker.agent.base import ContainerPhase, ObservedContainer
-from worker.agent.reconciler import TaskReconciler
-from worker.agent.rules import TrackedTask, build_task_status, next_status
+from worker.agent.tasks.actions import TaskAction, TaskActionKind, TaskActionResult
+from worker.agent.tasks.reconciler import TaskReconciler
+from worker.agent.tasks.rules import TrackedTask, build_task_status, next_status
 
 NOW = datetime(2024, 5, 1, tzinfo=UTC)
 S = TaskState

@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 
 from common.protocol.wire import MetricRequest
-from worker.agent import scrape
+from worker.agent.status import scrape
 from worker.engine.container.container import TASK_LABEL
 
 

@@ -9,8 +9,8 @@ from common.errors import Conflict
 from common.model import Network, NetworkSpec
 from common.protocol.wire import Assignments, Peer, ServiceEndpoint
 from tests.harness.wait import eventually
-from worker.agent import service_networks
-from worker.agent.service_networks import ServiceNetworkProgrammer
+from worker.agent.networks import service_networks
+from worker.agent.networks.service_networks import ServiceNetworkProgrammer
 
 WEB = ServiceEndpoint(service_id="web", service_name="web", network_id="n1", vip="10.0.0.2")
 

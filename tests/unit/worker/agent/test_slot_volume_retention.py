@@ -13,10 +13,10 @@ from common.model import Task, Volume, VolumeSpec
 from common.protocol.wire import Assignments
 from common.settings import DaemonSettings
 from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_labels
-from worker.agent.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
-from worker.agent.slot_volume_retention import SlotVolumeRetention
-from worker.agent.translate import task_labels
-from worker.agent.volume_removal import VolumeRemover
+from worker.agent.containers.translate import task_labels
+from worker.agent.volumes.anonymous_volumes import SLOT_LABEL, VERSION_LABEL
+from worker.agent.volumes.slot_volume_retention import SlotVolumeRetention
+from worker.agent.volumes.volume_removal import VolumeRemover
 from worker.engine.container.record import ContainerState
 from worker.engine.spec.mounts import InheritedStorage, anonymous_volume, inherit_volume
 from worker.volumes.local import LocalVolumeStore

@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig
-from worker.agent.start_check import check_image_files
+from worker.agent.containers.start_check import check_image_files
 from worker.engine.container.record import ContainerRecord
 from worker.engine.spec.mounts import anonymous_volume
 

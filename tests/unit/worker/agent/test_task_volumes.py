@@ -17,9 +17,9 @@ from common.model.shared import Mount, VolumeOptions
 from common.protocol.wire import Assignments, Message, VolumeStates
 from tests.harness.serving import background_tasks
 from tests.harness.wait import eventually
-from worker.agent import task_volumes
-from worker.agent.naming import TASK_NAME_LABEL
-from worker.agent.task_volumes import TaskVolumes
+from worker.agent.containers.naming import TASK_NAME_LABEL
+from worker.agent.volumes import task_volumes
+from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.engine.container.container import TASK_LABEL, Container
 from worker.engine.container.record import ContainerState
 from worker.storage.replication.quiesce import VolumeQuiescer

@@ -7,7 +7,7 @@ from common.errors import InvalidArgument
 from common.model import NodeDescription
 from common.model.shared import Platform
 from tests.harness.tasks import task
-from worker.agent.templates import build_template_context
+from worker.agent.containers.templates import build_template_context
 
 NODE = NodeDescription(hostname="host1", platform=Platform(architecture="amd64", os="linux"))
 

@@ -29,8 +29,8 @@ from common.model.shared import (
     VolumeOptions,
 )
 from tests.harness.tasks import network, task
-from worker.agent import translate
-from worker.agent.templates import TaskTemplateContext, build_template_context
+from worker.agent.containers import translate
+from worker.agent.containers.templates import TaskTemplateContext, build_template_context
 from worker.engine.container.container import TASK_LABEL
 
 NODE = NodeDescription(hostname="host1")

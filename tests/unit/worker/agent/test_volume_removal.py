@@ -12,8 +12,8 @@ from common.model import NodeDescription, Volume, VolumeSpec
 from common.protocol.wire import Assignments
 from common.specs.anonymous_volumes import service_anonymous_volume_pattern
 from tests.harness.wait import eventually
-from worker.agent import volume_removal
-from worker.agent.volume_removal import VolumeRemover
+from worker.agent.volumes import volume_removal
+from worker.agent.volumes.volume_removal import VolumeRemover
 from worker.engine.container.container import SERVICE_NAME_LABEL
 from worker.volumes.base import ANONYMOUS_LABEL, VolumeInfo
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.common.compose.test_project_semantics import container_spec
-from worker.agent.web_port import default_web_port
+from worker.agent.readiness.web_port import default_web_port
 
 ROUTER = "labels: {traefik.http.routers.web.rule: 'Host(`a.example`)'}"
 

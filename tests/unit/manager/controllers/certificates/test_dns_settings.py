@@ -20,7 +20,7 @@ from manager.controllers.certificates.persistence import DNS_SETTINGS_SEAL_ID
 from manager.store.base import PutObject
 from manager.store.store import StateStore
 from tests.unit.manager.controllers.certificates.desired_state import VAULT, certificate
-from worker.agent.diagnosis import check_dns_provider_packages
+from worker.agent.status.diagnosis import check_dns_provider_packages
 
 RFC_2136_SETTINGS = {"server": "127.0.0.1", "zone": "example.com", "key": "test", "secret": "c2VjcmV0"}
 

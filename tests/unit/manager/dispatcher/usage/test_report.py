@@ -1,6 +1,6 @@
 """Tests building a node's per-service usage report from its counters."""
 
-from worker.agent.usage import build_usage_report
+from worker.agent.status.usage import build_usage_report
 from worker.engine.resource_usage import DiskSpace, UsageCounters, UsageSample
 
 SECOND = 10**9

@@ -11,8 +11,8 @@ from common.model.volume_placement import FAILOVER_NEVER
 from common.net import connect
 from common.net.connect import is_host_reachable
 from tests.harness.leases import LeaseHarness, fake_container, make_volume_placement
-from worker.agent.client import ManagerSession
 from worker.agent.connection import NodeRemoved, SessionRefused
+from worker.agent.session.client import ManagerSession
 from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle import freezer
 from worker.storage.fencing.isolation import IsolationMonitor

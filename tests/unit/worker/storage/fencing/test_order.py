@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock, Mock
 
 from common.protocol.wire import Assignments, Complete, Incremental
 from tests.harness.leases import make_volume_placement
-from worker.agent.agent import TaskAgent
-from worker.agent.assignment_processor import AssignmentProcessor
-from worker.agent.assignments import AssignmentSet
+from worker.agent.session.assignment_processor import AssignmentProcessor
+from worker.agent.session.assignments import AssignmentSet
+from worker.agent.tasks.agent import TaskAgent
 from worker.storage.fencing.lease import VolumeLease
 
 

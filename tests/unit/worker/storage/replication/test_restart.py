@@ -16,7 +16,7 @@ from tests.harness.leases import make_volume_placement
 from tests.harness.serving import background_tasks
 from tests.harness.storage import create_quiescer
 from tests.harness.wait import eventually
-from worker.agent.task_volumes import TaskVolumes
+from worker.agent.volumes.task_volumes import TaskVolumes
 from worker.host.events import EventBus
 from worker.storage.replication.replica_store import ReplicaMetadata, ReplicaSyncCommit, VolumeReplicaStore
 from worker.storage.replication.replicator import VolumeReplicator

@@ -1,0 +1,1 @@
+"""Configures a task's container, and runs its hooks."""

@@ -1,0 +1,1 @@
+"""Pulls the images of tasks, and checks access to them."""

@@ -1,0 +1,1 @@
+"""Streams the logs of tasks to managers."""

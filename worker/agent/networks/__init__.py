@@ -1,0 +1,1 @@
+"""Programs the networking of services, and drains connections."""

@@ -1,0 +1,1 @@
+"""Prepares the mounts of project paths."""

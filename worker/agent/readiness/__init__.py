@@ -1,0 +1,1 @@
+"""Detects the ports and sockets on which tasks listen."""

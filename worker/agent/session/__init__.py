@@ -1,0 +1,1 @@
+"""Maintains the session with a manager, and processes its assignments."""

@@ -1,0 +1,1 @@
+"""Reports this node's description, health and resource usage."""

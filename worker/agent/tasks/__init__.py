@@ -1,0 +1,1 @@
+"""Reconciles assigned tasks with their containers."""

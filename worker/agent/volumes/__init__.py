@@ -1,0 +1,1 @@
+"""Prepares, reports and removes the volumes of tasks."""
