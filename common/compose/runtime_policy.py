@@ -1,8 +1,8 @@
 """Decides, for managers and workers alike, whether a service behaves as under Docker Compose or as under Swarm.
 
 Only `runtime_policy` interprets the label that `shoal up` sets. Workers receive a service's labels with each task, so the result needs
-no place in the assignments. manager/state/services/policy.py derives the rules for updates from it. On a development node, the manager gives the
-label another value (manager/validation/node_policy.py).
+no place in the assignments. manager/state/services/policy.py derives the rules for updates from it. On a development node, the manager
+gives the label another value (manager/validation/node_policy.py).
 """
 
 from __future__ import annotations

@@ -105,8 +105,8 @@ def find_env_files(name: str, compose: MergedComposeFiles) -> Iterator[EnvFile]:
 def find_inherited_names(service: str, compose: MergedComposeFiles) -> Collection[str]:
     """Return the project variables that the service gets in place of a missing env file.
 
-    The managers know this for deployed services (manager/stacks/variables/variable_scope.py). A new one gets those of the services whose files
-    it lists too, so that another file never receives them.
+    The managers know this for deployed services (manager/stacks/variables/variable_scope.py). A new one gets those of the services
+    whose files it lists too, so that another file never receives them.
     """
     stored = compose.variables.stored
     if stored.inherited is None or stored.shared_with is None or service in stored.inherited:

@@ -366,7 +366,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `implicit`: the cluster was created on first start, not by `swarm init`, which therefore still succeeds once.
     - `key`, `next_key`: the digests of the current cluster key (empty for the initial one) and of its successor
       (manager/loops/cluster/key_rotation.py). Only managers hold the keys themselves.
-    - `data_path_encryption`, `default_ipv6`: overlay networks inherit these (manager/state/networks/network_defaults.py).
+    - `data_path_encryption`, `default_ipv6`: overlay networks inherit these (manager/state/network_defaults.py).
     - `ingress_fallback_subnets`: used if the nodes route all of `default_addr_pool`. Empty if the user has chosen that pool.
     - `places_all_volumes`: volumes of all services get placements, not only those deployed by `shoal up`.
     - `shared_paths`: the host directories that have the same content on all nodes, and therefore pin no task.

@@ -528,7 +528,10 @@ class JobRun(Spec, frozen=True, kw_only=True):
 
 
 class JobStatus(Spec, frozen=True, kw_only=True):
-    """Tracks a job. `next_run` and `runs` are extensions; `runs` lists scheduled and manual runs, oldest first (manager/state/tasks/runs.py)."""
+    """Tracks a job.
+
+    `next_run` and `runs` are extensions; `runs` lists scheduled and manual runs, oldest first (manager/state/tasks/runs.py).
+    """
 
     job_iteration: Version = Version()
     last_execution: datetime | None = None

@@ -171,7 +171,8 @@ class Task(Object, frozen=True, kw_only=True):
     These fields are the managers' bookkeeping:
     - `restarts`: the slot's restart times that count against the restart policy, adjusted to exclude time when no task ran.
     - `consecutive_restarts`: the slot's restarts since one of its tasks last came up; 0 if no task has exited on its own.
-    - `early_completions`: how many of the slot's tasks have exited with 0 since one last stayed up (manager/loops/tasks/restart_backoff.py).
+    - `early_completions`: how many of the slot's tasks have exited with 0 since one last stayed up
+      (manager/loops/tasks/restart_backoff.py).
     - `settled_at`: when a rolling update saw this task running and healthy.
     - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/tasks/balance.py).
     - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/images/drain_images.py).

@@ -8,9 +8,9 @@ from common.model import Node, Service, Task, TaskState, Version, VolumePlacemen
 from common.reasons import PORT_WAITS
 from manager.loops.tasks.restart_backoff import is_task_start_held, restart_due_at
 from manager.state.images.image_waits import find_image_wait_status
-from manager.state.networks.port_conflicts import describe_port_conflict
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker
 from manager.state.services.health import describe_service_wait, previous_task_error
+from manager.state.services.port_conflicts import describe_port_conflict
 from manager.state.tasks.slots import is_waiting_for_node
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.volume_losses import describe_volume_loss

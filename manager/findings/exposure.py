@@ -16,7 +16,7 @@ from manager.findings.finding import Finding, Kind
 from manager.findings.previews import find_subject_preview
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.lookup import summarize_names
-from manager.state.networks.network_defaults import cluster_settings, switch_networks
+from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import StoreView
 
 

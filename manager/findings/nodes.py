@@ -16,8 +16,8 @@ from manager.findings.overdue import overdue_findings
 from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.scheduling.allocator.nodes import NodeAddressChecker
 from manager.state.lookup import manager_addresses, node_name, summarize_names, unique_node_name
-from manager.state.networks.port_conflicts import describe_port_conflict
 from manager.state.removal.node_data import primary_volumes
+from manager.state.services.port_conflicts import describe_port_conflict
 from manager.state.volumes.volumes import (
     has_replica,
 )

@@ -34,8 +34,8 @@ from common.text.image_reference import parse_reference
 from common.web.service_routes import route_secret_and_config_ids
 from manager.registry.queries import repository_exists
 from manager.state.lookup import find_object, node_name, redact_if_hidden
-from manager.state.networks.released_ports import has_released_ports
 from manager.state.scoped_view import caller_owns_name, describe_shared_alternative
+from manager.state.services.released_ports import has_released_ports
 from manager.store.base import StoreView
 from manager.store.indices import (
     claimed_ports,

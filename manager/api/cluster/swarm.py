@@ -46,7 +46,7 @@ from manager.auth.ca.tokens import JOIN_ROLES, build_join_tokens, rotate_join_se
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.bootstrap import bootstrap_changes, describe_local_node, is_predefined_network, new_manager_node
 from manager.state.lookup import node_name
-from manager.state.networks.network_defaults import switch_networks, with_ipv6_relay, with_network_defaults
+from manager.state.network_defaults import switch_networks, with_ipv6_relay, with_network_defaults
 from manager.state.tasks.slots import remove_task
 from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault

@@ -33,7 +33,7 @@ from manager.api.data_path.runner import (
 )
 from manager.dispatcher.peers import data_path_address
 from manager.state.lookup import node_name, summarize_names
-from manager.state.networks.network_defaults import cluster_settings, switch_networks
+from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.network import check_wireguard_ports
 

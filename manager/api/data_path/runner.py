@@ -22,7 +22,7 @@ from common.protocol.data_path import DataPathProbe, DataPathReport
 from manager.api.data_path.findings import DATA_PATH, diagnose_data_path
 from manager.api.data_path.links import DataPathResults, largest_network_mtu, select_peers
 from manager.state.lookup import node_name
-from manager.state.networks.network_defaults import cluster_settings, switch_networks
+from manager.state.network_defaults import cluster_settings, switch_networks
 from manager.store.base import StoreView
 
 MAX_PROBED_NODES = 200

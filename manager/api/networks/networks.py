@@ -25,7 +25,7 @@ from manager.scheduling.allocator import networks as allocation
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.state.bootstrap import is_predefined_network
 from manager.state.lookup import require_object
-from manager.state.networks.network_defaults import cluster_settings, with_network_defaults
+from manager.state.network_defaults import cluster_settings, with_network_defaults
 from manager.state.references import find_references
 from manager.state.scoped_view import is_listed_by_group
 from manager.store.base import Change, DeleteObject, PutObject, StoreView

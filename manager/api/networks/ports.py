@@ -12,7 +12,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.net.tcp_sockets import read_tcp_sockets
 from common.protocol import used_ports
-from manager.state.networks.port_conflicts import UNKNOWN_HOLDER
+from manager.state.services.port_conflicts import UNKNOWN_HOLDER
 
 REDACTED_PORT_OWNER = "container of another user"  # shown to deploy users instead of the container's name
 _PROC_NET_DIR = Path("/proc/self/net")

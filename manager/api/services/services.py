@@ -34,8 +34,8 @@ from manager.stacks.services.rerun import retry_with_new_credentials
 from manager.stacks.variables.rotated_values import describe_restored_values
 from manager.state.images import cluster_credentials
 from manager.state.lookup import require_object
-from manager.state.networks.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.services.health import ServiceHealth, assess_health, describe_service_wait
+from manager.state.services.port_conflicts import describe_port_conflict, find_port_conflicts
 from manager.state.tasks.slots import desired_replicas, is_job, is_on_lost_node, service_mode_name
 from manager.state.vault import Vault
 from manager.state.volumes.docker_volumes import list_uncopied_volumes

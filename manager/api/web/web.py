@@ -20,8 +20,8 @@ from common.web.service_routes import is_localhost_name
 from manager.api.base import Endpoints
 from manager.findings import route_problems, web_details
 from manager.findings.verdict import ServiceAssessor
-from manager.state.networks.released_ports import has_released_ports
 from manager.state.services.health import assess_health
+from manager.state.services.released_ports import has_released_ports
 from manager.state.status.problems import CERTIFICATE, exposed_port
 from manager.state.web.served_routes import served_web_routes
 from manager.store.base import StoreView

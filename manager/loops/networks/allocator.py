@@ -132,7 +132,7 @@ def _task_keys(change: ObjectChange) -> tuple[str, ...]:
 
 
 def _keys_if_task_finished(change: ObjectChange) -> tuple[str, ...]:
-    """Return the key of the task's service, which may release its ports (manager/state/networks/released_ports.py)."""
+    """Return the key of the task's service, which may release its ports (manager/state/services/released_ports.py)."""
     _, task = change.as_tasks()
     if task is None or not task.service_id or task.status.state not in EXITED_STATES:
         return ()

@@ -1,4 +1,4 @@
-"""Creates the tasks of jobs, which run to completion. A run starts on each update or on a schedule (manager/loops/services/schedules.py)."""
+"""Creates the tasks of jobs, which run to completion. A run starts on each update or on a schedule (schedules.py)."""
 
 from __future__ import annotations
 

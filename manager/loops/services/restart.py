@@ -1,11 +1,11 @@
 """Replaces a task that has exited, or whose node is lost, drained or shutting down, with a successor in the same slot.
 
 The successor has desired state READY, so that it can prepare. It starts once its predecessors have stopped and the restart delay
-(manager/loops/tasks/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled until
-then. After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
+(manager/loops/tasks/restart_backoff.py) has expired. If the predecessor failed during preparation, the successor is not even scheduled
+until then. After a boot, it also waits for its dependencies (manager/state/services/boot_order.py).
 
-On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a start-first
-service then keeps running until its successor is healthy.
+On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a
+start-first service then keeps running until its successor is healthy.
 """
 
 from __future__ import annotations

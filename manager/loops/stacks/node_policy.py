@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from common.compose.runtime_policy import DEVELOPMENT_POLICY, runtime_policy
 from common.model import Node, Service
 from manager.loops.base import Requeue
-from manager.state.networks.released_ports import find_port_rivals, has_released_ports
+from manager.state.services.released_ports import find_port_rivals, has_released_ports
 from manager.store.base import Change, ObjectChange, PutObject, StoredObject, StoreView
 from manager.validation.admission import refresh_node_policy
 

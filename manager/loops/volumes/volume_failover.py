@@ -1,7 +1,7 @@
 """Reconciles volume placements: their specs, their replica nodes and failover.
 
-manager/loops/volumes/failover_decision.py decides a failover, and this loop applies it. Planned moves are in manager/loops/volumes/volume_moves.py,
-and the scheduler chooses a volume's first primary.
+manager/loops/volumes/failover_decision.py decides a failover, and this loop applies it. Planned moves are in
+manager/loops/volumes/volume_moves.py, and the scheduler chooses a volume's first primary.
 
 A volume of a database that does its own replication is `released` instead. A task may then start with an empty volume on another
 node. The old node stays the primary if it returns before the scheduler finds one.

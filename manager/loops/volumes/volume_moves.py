@@ -12,8 +12,8 @@ fails continues with another node.
 
 A revert (`revert_to`) is a move that sends no data: the target reinstates a set-aside volume, and the primary sets its data aside.
 
-Volumes mounted by the same task are colocated (manager/state/volumes/colocation.py) and take each step in the same commit. If they end up on
-different nodes, for example after a failover, they are moved back together.
+Volumes mounted by the same task are colocated (manager/state/volumes/colocation.py) and take each step in the same commit. If they end
+up on different nodes, for example after a failover, they are moved back together.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from common.specs.subnet_warnings import describe_overlap
 from manager.scheduling.allocator.addresses import AddressAllocator, Subnet
 from manager.scheduling.allocator.networks import subnets_with_networks
 from manager.scheduling.allocator.services import find_ingress_network
-from manager.state.networks.port_conflicts import describe_port_conflict
+from manager.state.services.port_conflicts import describe_port_conflict
 from manager.store.base import PutObject, StoreView
 
 

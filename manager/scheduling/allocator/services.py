@@ -12,7 +12,7 @@ from common.compose.names import STACK_LABEL
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Endpoint, EndpointSpec, Network, PortConfig, Service, VirtualIP
 from manager.scheduling.allocator.addresses import AddressAllocator
-from manager.state.networks.released_ports import find_port_rivals, has_released_ports
+from manager.state.services.released_ports import find_port_rivals, has_released_ports
 from manager.state.tasks.specs import uses_ingress
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, ports_of_service

@@ -1,7 +1,7 @@
 """Finds what ties the tasks of colocated volumes to their primary, so that a failover would lose writes and still not start them.
 
-The failover decision (manager/loops/volumes/failover_decision.py) applies these rules to the data that exists. `plan` and `status` apply them
-to the data that a stack declares (manager/stacks/volumes/failover_blockers.py).
+The failover decision (manager/loops/volumes/failover_decision.py) applies these rules to the data that exists. `plan` and `status`
+apply them to the data that a stack declares (manager/stacks/volumes/failover_blockers.py).
 """
 
 from __future__ import annotations

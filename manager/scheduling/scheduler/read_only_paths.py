@@ -1,8 +1,8 @@
 """Decides whether a task of a `shoal up` service may move to a node, given the host paths that it mounts read-only.
 
-Every node reports the state of these paths (worker/agent/volumes/host_paths.py), and a slot's pin records the state on its own node. Another
-node must report each path as present, and as non-empty unless it was empty. A path that was missing requires nothing, and neither
-does a slot that has never started. A node of an earlier release cannot report, so it receives tasks as it did in that release.
+Every node reports the state of these paths (worker/agent/volumes/host_paths.py), and a slot's pin records the state on its own node.
+Another node must report each path as present, and as non-empty unless it was empty. A path that was missing requires nothing, and
+neither does a slot that has never started. A node of an earlier release cannot report, so it receives tasks as it did in that release.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from common.compose.errors import ComposeError
 from common.model import Node, Service
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployRejected
-from manager.state.networks.port_conflicts import describe_port_conflict, find_port_conflicts, has_single_live_node
+from manager.state.services.port_conflicts import describe_port_conflict, find_port_conflicts, has_single_live_node
 from manager.store.base import PutObject, StoreView
 
 

@@ -17,7 +17,7 @@ from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.stacks.plans.ownership import is_owned_by_other_stack
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.spec_diff import FieldChange, diff_structs
-from manager.state.networks.network_defaults import INHERITED, cluster_settings, with_network_defaults
+from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
 from manager.store.base import DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.network import check_network, check_subnets_usable

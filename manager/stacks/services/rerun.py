@@ -11,8 +11,8 @@ from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.services.stopped import disregard_finished_task
 from manager.loops.tasks.restart_backoff import is_task_start_held
-from manager.state.networks.released_ports import has_released_ports
 from manager.state.services.dependencies import is_replacing_tasks
+from manager.state.services.released_ports import has_released_ports
 from manager.state.tasks.slots import (
     NOT_UNBLOCKED,
     IdGenerator,

@@ -13,7 +13,6 @@ from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
 from common.model.service import Dependency
 from common.reasons import PORT_WAITS, Reason
 from common.text.update_failure import summarize_update_failure
-from manager.state.networks.port_conflicts import check_port_reachability
 from manager.state.services.boot_order import find_booting_dependency
 from manager.state.services.dependencies import (
     find_dependency_cycle,
@@ -25,6 +24,7 @@ from manager.state.services.dependencies import (
     resolve_dependency,
 )
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
+from manager.state.services.port_conflicts import check_port_reachability
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused

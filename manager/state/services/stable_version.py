@@ -1,9 +1,9 @@
 """Decides which version of a service is stable: the one that keeps serving during an update, and that a rollback restores.
 
-A version of a `shoal up` service is stable once its revision has recorded that it worked (manager/state/stacks/progress.py). One that is replaced
-sooner is judged by its tasks. When an update replaces it, this module stores it in `Service.fallback` and `Service.previous_spec`, where it
-stays until an update completes or is rolled back, however many deploys follow. Any service keeps its approved version during a canary.
-Otherwise, `previous_spec` is the spec before the last update, as in Swarm.
+A version of a `shoal up` service is stable once its revision has recorded that it worked (manager/state/stacks/progress.py). One that
+is replaced sooner is judged by its tasks. When an update replaces it, this module stores it in `Service.fallback` and
+`Service.previous_spec`, where it stays until an update completes or is rolled back, however many deploys follow. Any service keeps its
+approved version during a canary. Otherwise, `previous_spec` is the spec before the last update, as in Swarm.
 
 No other module writes these two fields.
 """

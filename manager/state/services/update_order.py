@@ -1,6 +1,7 @@
 """Decides whether a task's replacement starts before the task stops, in updates, rollbacks, drains and rebalancing.
 
-`choose_update_order` (manager/state/services/policy.py) sets the order. This module adds what the definitions of the image and volumes forbid.
+`choose_update_order` (manager/state/services/policy.py) sets the order. This module adds what the definitions of the image and volumes
+forbid.
 """
 
 from __future__ import annotations

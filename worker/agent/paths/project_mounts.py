@@ -1,7 +1,8 @@
 """Prepares the mounts that stand in for a project's paths (common/projectfiles) before a task's container starts.
 
 Files are delivered at the start, not when the container is created, because the task that it replaces is still running then. A task
-delivers only the stack's current generation (manager/state/stacks/path_files.py). A running task does so when a rollback returns to its files.
+delivers only the stack's current generation (manager/state/stacks/path_files.py). A running task does so when a rollback returns to its
+files.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Reports the tasks that count as ready but are still loading their application.
 
 Gunicorn opens its port before it imports any code, and a queue worker has no port at all. A broken release of either may take longer to
-crash than an update's trial lasts, so the trial waits until the task is idle for the first time (manager/loops/updates/rollout.py). The report
-does not affect load balancing, and a task that loads quickly causes no extra status update.
+crash than an update's trial lasts, so the trial waits until the task is idle for the first time (manager/loops/updates/rollout.py). The
+report does not affect load balancing, and a task that loads quickly causes no extra status update.
 """
 
 from __future__ import annotations

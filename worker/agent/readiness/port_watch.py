@@ -1,7 +1,7 @@
 """Reports the published and routed TCP ports on which a running task does not listen.
 
-The report never affects the task's state; worker/agent/readiness/readiness.py decides when a task is ready. A task is no longer checked once all
-of its ports are open, so a correct service causes no extra status update.
+The report never affects the task's state; worker/agent/readiness/readiness.py decides when a task is ready. A task is no longer checked
+once all of its ports are open, so a correct service causes no extra status update.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from common.model import Node, PortConfig, Service
 from common.protocol.used_ports import REGISTRY_OWNER, is_port_owner_a_container
 from manager.state.lookup import node_name
-from manager.state.networks.released_ports import has_released_ports
+from manager.state.services.released_ports import has_released_ports
 from manager.store.base import StoreView
 from manager.store.indices import port_key
 

@@ -1,1 +1,0 @@
-"""Applies network defaults, and detects port conflicts."""
