@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
 
 
-def run_with_data_loss_check(client: DaemonClient, preview_path: str, action: Callable[[], Any], *, yes: bool) -> None:
-    """Run `action`, whose response lists warnings, as does a GET of `preview_path`. Raises SilentExit if the user declines."""
-    confirmed = _preview_warnings(client, preview_path) if is_interactive() and not yes else []
+def run_with_data_loss_check(client: DaemonClient, plan_path: str, action: Callable[[], Any], *, yes: bool) -> None:
+    """Run `action`, whose response lists warnings, as does a GET of `plan_path`. Raises SilentExit if the user declines."""
+    confirmed = _plan_warnings(client, plan_path) if is_interactive() and not yes else []
     if confirmed:
         confirm(
             False,
@@ -33,9 +33,9 @@ def run_with_data_loss_check(client: DaemonClient, preview_path: str, action: Ca
             print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
 
 
-def _preview_warnings(client: DaemonClient, path: str) -> list[str]:
+def _plan_warnings(client: DaemonClient, path: str) -> list[str]:
     try:
-        preview: DataLossWarningsJson = client.get(path)
-        return preview["Warnings"]
+        plan: DataLossWarningsJson = client.get(path)
+        return plan["Warnings"]
     except ApiError:  # an older daemon lacks the endpoint, and the action reports any other error
         return []

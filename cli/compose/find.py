@@ -164,7 +164,7 @@ class ProjectLoader:
             return _validate_project_name(read_project_name(self._reader, paths, env, self._options.directory))
 
     @reporting_compose_errors()
-    def preview(self) -> MergedComposeFiles:
+    def read_uninterpolated(self) -> MergedComposeFiles:
         """Return the merged files without interpolating them."""
         paths, _ = self._find_compose_files()
         return self._merge_files(paths, self._read_variables(paths), interpolates=False)
@@ -172,7 +172,7 @@ class ProjectLoader:
     @reporting_compose_errors()
     def load_uninterpolated(self) -> ComposeProject:
         """Return all services as they are written, whatever their profiles."""
-        compose = self.preview()
+        compose = self.read_uninterpolated()
         for name in self._options.services:
             _require_service(compose, name)
         return ComposeProject(compose.name, compose, self._options.services, options=self._options)

@@ -56,7 +56,7 @@ def plan_firewall(host: RemoteHost, facts: HostFacts, ports: Sequence[Port], rel
         return None  # the host is surveyed again when it has Python
     names = [str(port) for port in (*ports, *_WEB_PORTS)]
     try:
-        is_enabled, commands, restricted = call_on_host(host, facts, "preview_enable", names)
+        is_enabled, commands, restricted = call_on_host(host, facts, "plan_enable", names)
     except RemoteCommandError as error:
         raise CliError(f"{host.name}: cannot inspect the firewall: {error.message}\n  {_REMEDY}") from None
     if is_enabled:

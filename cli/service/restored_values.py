@@ -11,9 +11,9 @@ if TYPE_CHECKING:
     from common.responses.plans import Plan
 
 
-def confirm_restored_values(preview: Plan) -> None:
+def confirm_restored_values(plan: Plan) -> None:
     """Prompt if the plan of a rollback names such values. Raises SilentExit if the user declines."""
-    if names := preview.get("RestoredValues"):
+    if names := plan.get("RestoredValues"):
         warning = (
             f"This restores the earlier values of {', '.join(names)}, which may have been revoked. "
             "To keep the current ones, deploy the earlier code with `shoal up` instead."

@@ -99,7 +99,7 @@ def _match_file_name(path: str, known: set[str]) -> str:
 def _list_project_env_files(stack: str, stored: StoredVariables) -> dict[str, list[EnvFile]]:
     """The project is not interpolated, because it may require the variables that are being imported."""
     with suppress(CliError, InvalidArgument):  # the command also works outside a checkout
-        compose = ProjectLoader(ComposeProjectOptions(name=stack)).with_stored(stored).preview()
+        compose = ProjectLoader(ComposeProjectOptions(name=stack)).with_stored(stored).read_uninterpolated()
         return {service: [*find_env_files(service, compose)] for service in compose["services"]}
     return {}
 

@@ -23,7 +23,7 @@ from cli.stack.checks.registry import CHECKS, PREVIEW_CHECKS, Check
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
 from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
 from cli.stack.commit.request import with_notes
-from cli.stack.confirm.confirmation import Confirmation, list_notes, report_preview
+from cli.stack.confirm.confirmation import Confirmation, list_notes, report_plan_findings
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack, Forecast
 from cli.stack.previews import check_preview_not_removed, register_preview
@@ -78,7 +78,7 @@ class Deploy:
     def confirm(self, find_more: Callable[[], list[Finding]] = list) -> None:
         """Check, and ask at most once. `find_more` adds the command's own findings, unless the checks have stopped it."""
         if self._is_preview and self._stack.sent_project:  # its conflicts come before any registration or build
-            self._sender.preview(self._images.predict(), resolves_images=False)
+            self._sender.plan(self._images.predict(), resolves_images=False)
         findings = self.check()
         self.confirmation.raise_if_stopped(findings)
         findings = [*findings, *find_more()]
@@ -110,22 +110,20 @@ class Deploy:
                     raise
         return self._commit(images, fields)
 
-    def preview(self, *, resolves_images: bool = True) -> Plan:
+    def plan(self, *, resolves_images: bool = True) -> Plan:
         """Check, and return the plan without building or changing anything."""
-        report_preview(self.check())
+        report_plan_findings(self.check())
         self._record_directory()
         return self.predict_plan(resolves_images=resolves_images)
 
     def predict_plan(self, *, resolves_images: bool = True) -> Plan:
         """Return the plan with the notes of the last check."""
-        plan = self._sender.preview(self._images.predict(), resolves_images=resolves_images)
+        plan = self._sender.plan(self._images.predict(), resolves_images=resolves_images)
         notes = [finding.text for finding in self._findings if finding.in_plan]
         return self._images.annotate(with_notes(plan, notes))
 
     def _read_stack(self) -> DeployedStack:
-        forecast = Forecast(
-            lambda: self._sender.preview(self._images.predict())["Steps"], self._images.describe_unfetched
-        )
+        forecast = Forecast(lambda: self._sender.plan(self._images.predict())["Steps"], self._images.describe_unfetched)
         return DeployedStack(self._node, self._checkout.project, forecast)
 
     def _check_again(self) -> None:

@@ -63,7 +63,7 @@ MAX_VOLUME_NAME_LENGTH = 200  # leaves room in a file name for the suffixes of r
 class ProjectPathPlan(NamedTuple):
     """Holds the rewritten project, the files to send, and notes for the user.
 
-    `reported_notes` still apply, but an earlier deploy has printed them, so only a preview repeats them.
+    `reported_notes` still apply, but an earlier deploy has printed them, so only a plan repeats them.
     `warnings` need confirmation, and `blockers` also stop a script.
     `new_volumes` lists the paths that get their first volume although no setting asks for one.
     """

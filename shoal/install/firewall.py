@@ -37,7 +37,7 @@ def plan_rules(*, outbound_only: bool) -> Iterator[SetupStep]:
     ports = [*(f"{port}/tcp" for port in tcp_ports), f"{settings.wireguard_port}/udp"]
     if not _is_udp_port_in_use(_VXLAN_PORT):  # opening it could expose the overlay networks of Docker Swarm
         ports.append(f"{_VXLAN_PORT}/udp")
-    is_enabled, commands, restricted = sync.preview_enable(ports, outbound_only=outbound_only)
+    is_enabled, commands, restricted = sync.plan_enable(ports, outbound_only=outbound_only)
     stored = config.load_config()
     ignores_allow_lists = stored is not None and stored.restricted_ports is None
     if commands or ignores_allow_lists or not is_enabled:
@@ -53,7 +53,7 @@ def plan_rules(*, outbound_only: bool) -> Iterator[SetupStep]:
 
 def plan_removal() -> Iterator[SetupStep]:
     if config.CONFIG_FILE.exists():
-        yield SetupStep(_describe(f"remove {config.CONFIG_FILE} and its rules", sync.preview_remove()), sync.remove)
+        yield SetupStep(_describe(f"remove {config.CONFIG_FILE} and its rules", sync.plan_remove()), sync.remove)
 
 
 def _is_udp_port_in_use(port: int) -> bool:

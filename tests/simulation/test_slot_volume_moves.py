@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from common.model import Node, ServiceSpec, VolumePlacement
 from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
-from manager.api.cluster.drain_preview import DrainPreview
+from manager.api.cluster.drain_plan import DrainPlan
 from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.state.images.standby import describe_move_image_wait
 from manager.state.removal.node_data import describe_data_lost_with_node
@@ -177,46 +177,46 @@ def test_placement_is_deleted_with_its_service() -> None:
     assert not volume.cluster.view.count(VolumePlacement)
 
 
-def preview_drain(volume: SlotVolume, node_ids: list[str]) -> tuple[list[str], list[str]]:
+def plan_drain(volume: SlotVolume, node_ids: list[str]) -> tuple[list[str], list[str]]:
     """Return the volumes that would move, and the warnings about what would stay on the source."""
     view = volume.cluster.view
-    preview = DrainPreview(view, [view.get(Node, id) for id in node_ids])
-    return sorted(preview.moved_volumes), describe_data_lost_with_node(preview.view, view.get(Node, volume.source))
+    plan = DrainPlan(view, [view.get(Node, id) for id in node_ids])
+    return sorted(plan.moved_volumes), describe_data_lost_with_node(plan.view, view.get(Node, volume.source))
 
 
-def test_drain_preview_lists_volumes_until_they_have_moved() -> None:
+def test_drain_plan_lists_volumes_until_they_have_moved() -> None:
     volume = SlotVolume(volume_service_spec())
     named = SimulatedVolume(volume.cluster)
     named.run_round()
     expected = (sorted([volume.name, named.name]), [])
-    assert preview_drain(volume, [volume.source]) == expected
+    assert plan_drain(volume, [volume.source]) == expected
 
     volume.drain()
-    assert preview_drain(volume, [volume.source]) == expected
+    assert plan_drain(volume, [volume.source]) == expected
 
     volume.run_rounds(named)
-    assert preview_drain(volume, [volume.source]) == ([], [])
+    assert plan_drain(volume, [volume.source]) == ([], [])
 
 
-def test_drain_preview_reports_volumes_without_a_receiver() -> None:
+def test_drain_plan_reports_volumes_without_a_receiver() -> None:
     volume = SlotVolume(volume_service_spec())
-    moved, (named, anonymous) = preview_drain(volume, [*NODES])
+    moved, (named, anonymous) = plan_drain(volume, [*NODES])
     assert not moved
     assert "exists only on node" in named
     assert "anonymous volume /cache" in anonymous
 
 
-def test_drain_preview_reports_a_host_path() -> None:
+def test_drain_plan_reports_a_host_path() -> None:
     volume = SlotVolume(service(bind("/srv/db")))
-    moved, (warning,) = preview_drain(volume, [volume.source])
+    moved, (warning,) = plan_drain(volume, [volume.source])
     assert not moved
     assert "host path /srv/db" in warning
 
 
-def test_drain_preview_does_not_move_an_unverified_volume() -> None:
+def test_drain_plan_does_not_move_an_unverified_volume() -> None:
     volume = SlotVolume(volume_service_spec())
     named = SimulatedVolume(volume.cluster)
     named.run_round()
     view = UncommittedChangesView(volume.cluster.view)
     view.put(replace(find_volume_placement(view, named.name), unverified=True))
-    assert named.name not in DrainPreview(view, [view.get(Node, volume.source)]).moved_volumes
+    assert named.name not in DrainPlan(view, [view.get(Node, volume.source)]).moved_volumes

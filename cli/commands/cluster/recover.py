@@ -102,8 +102,8 @@ def recover(
     select_own_node(session, allow_standalone=not request.rehearse)
     should_prompt = is_interactive() and not (force or request.dry_run)
     # An older daemon ignores these flags, which must be detected before it changes anything.
-    needs_preview = should_prompt or (_uses_backup_ids(request) and not request.dry_run)
-    if needs_preview and not _send_request(session, replace(request, dry_run=True), show_summary=True):
+    needs_plan = should_prompt or (_uses_backup_ids(request) and not request.dry_run)
+    if needs_plan and not _send_request(session, replace(request, dry_run=True), show_summary=True):
         return
     if should_prompt:
         confirm(
@@ -111,7 +111,7 @@ def recover(
             "This node will run a copy of that cluster." if request.rehearse else _WARNING,
             "Nothing was changed.",
         )
-    _send_request(session, request, show_summary=not needs_preview)
+    _send_request(session, request, show_summary=not needs_plan)
     if not request.dry_run:
         follow_restored_cluster(session)
 

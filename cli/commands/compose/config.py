@@ -196,7 +196,7 @@ def _pin_images(
 
 
 def _format_variables(loader: ProjectLoader, form: str | None) -> str:
-    compose = loader.preview()
+    compose = loader.read_uninterpolated()
     variables = sorted(describe_variables([compose.sections, compose.extension]))
     if form is None:
         rows = [[each.name, str(each.is_required).lower(), each.default, each.alternate] for each in variables]

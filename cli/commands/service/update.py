@@ -99,8 +99,8 @@ def update_service(
     if rollback and is_interactive() and STACK_LABEL in (spec.get("Labels") or {}):
         with suppress(ApiError):  # Docker has no such route, and the rollback reports any other error itself
             path = f"/shoal/v1/cluster/services/{found['ID']}/plan"
-            preview: Plan = client.post(with_query(path, {"rollback": "previous"}), spec)
-            confirm_restored_values(preview)
+            plan: Plan = client.post(with_query(path, {"rollback": "previous"}), spec)
+            confirm_restored_values(plan)
 
     response = client.post(
         object_path("services", found["ID"], "update"),

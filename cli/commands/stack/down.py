@@ -132,7 +132,7 @@ def _confirm_removal(
         return
     compose = None
     with suppress(CliError, ShoalError):  # missing or invalid files must not prevent a removal
-        compose = loader.preview()
+        compose = loader.read_uninterpolated()
     subject = f"{', '.join(names)} of stack {stack}" if names else f"stack {stack}"
     confirm_remote_target(session, f"removes {subject}", compose, yes=yes)
 
@@ -149,7 +149,7 @@ def _list_project_services(
 
     keys = loader.read_service_names()
     with suppress(CliError, ShoalError):
-        for key, service in loader.preview()["services"].items():
+        for key, service in loader.read_uninterpolated()["services"].items():
             keys |= {key, *pre_start_job_names(key, service)}
     return sorted(map(str, keys))
 

@@ -75,10 +75,10 @@ def rollback(
     query = {"to": to, "by": deploying_user(), "dry-run": dry_run or None}
     stored = fetch_stored_variables(session.client, name).values
     if not dry_run and is_interactive():
-        preview: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
-        confirm_restored_values(preview)
+        planned: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), {**query, "dry-run": True}))
+        confirm_restored_values(planned)
         if to is None:
-            _confirm_restored_variables(preview)
+            _confirm_restored_variables(planned)
     plan: Plan = session.client.post(with_query(stack_api_path(name, "rollback"), query))
     print_plan_notes(plan)
     print(*format_deploy_plan(plan if show_values else mask_plan_values(plan, stored.values())), sep="\n")
@@ -88,9 +88,9 @@ def rollback(
         warn_about_unreachable_services(session.client, name, [step["Name"] for step in steps])
 
 
-def _confirm_restored_variables(preview: Plan) -> None:
+def _confirm_restored_variables(plan: Plan) -> None:
     """The user may not know that the last revision rotated a password, and mean the release before it."""
-    if names := preview.get("RestoredVariables"):
+    if names := plan.get("RestoredVariables"):
         warning = f"This restores the earlier values of {', '.join(names)}. To roll back code instead, pass --to."
         confirm(False, escape_control_chars(warning), "Nothing was changed.")
 

@@ -192,8 +192,8 @@ def up(session: CliSession, /, **given: Any) -> None:
         options.warn_about_ignored()
         project = _apply_options(client, project, options)
         if options.dry_run:
-            preview = _compute_plan(node, project, options.build_flags)
-            _print_plan(preview, project, as_json=options.as_json, show_values=options.show_values)
+            plan = _compute_plan(node, project, options.build_flags)
+            _print_plan(plan, project, as_json=options.as_json, show_values=options.show_values)
             return
         if server_env and has_active_import(client, project.name):
             follow_import(client, project.name)
@@ -257,13 +257,13 @@ def _confirm(session: CliSession, deploy: Deploy, project: ComposeProject, optio
     accepted: dict[str, Any] = {}
 
     def review() -> list[Finding]:
-        preview = _complete_plan(session.client, project, deploy.predict_plan())
+        plan = _complete_plan(session.client, project, deploy.predict_plan())
         if not options.as_json:
-            _print_plan(preview, project, as_json=False, show_values=False)
+            _print_plan(plan, project, as_json=False, show_values=False)
             sys.stdout.flush()
-        if differences := list_unaccepted_differences(preview):
+        if differences := list_unaccepted_differences(plan):
             accepted["AcceptedDifferences"] = differences
-        return review_import(preview, yes=options.yes, can_prompt=deploy.confirmation.can_ask and not options.as_json)
+        return review_import(plan, yes=options.yes, can_prompt=deploy.confirmation.can_ask and not options.as_json)
 
     if options.import_project:
         deploy.confirm(review)
@@ -285,7 +285,7 @@ def _finish_commit(deployed: _Deployed, options: UpOptions) -> None:
     if recreated := options.select_recreated(_selected_services(deployed.project)):
         recreate_unchanged_tasks(deployed.node.client, plan, recreated)
 
-    if options.as_json or not options.import_project:  # the preview of an import has shown them
+    if options.as_json or not options.import_project:  # the plan of an import has shown them
         print_plan_notes(plan)
     if options.as_json:
         _print_plan(plan, deployed.project, as_json=True, show_values=options.show_values)
@@ -445,7 +445,7 @@ def plan(
 
 def _compute_plan(node: DeployTargetNode, project: ComposeProject, flags: BuildFlags) -> Plan:
     deploy = Deploy(node, project, plan_images(node, project, StatusLines(()), flags))
-    return _complete_plan(node.client, project, deploy.preview(resolves_images=flags.pull != "never"))
+    return _complete_plan(node.client, project, deploy.plan(resolves_images=flags.pull != "never"))
 
 
 def _complete_plan(client: DaemonClient, project: ComposeProject, plan: Plan) -> Plan:

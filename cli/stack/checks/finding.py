@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 
 class Severity(Enum):
-    """Selects what a finding does. With --yes, and in a preview, no finding asks, and only an ERROR stops."""
+    """Selects what a finding does. With --yes, and in a plan, no finding asks, and only an ERROR stops."""
 
-    REMINDER = auto()  # an earlier deploy has reported it, so only a preview prints it
+    REMINDER = auto()  # an earlier deploy has reported it, so only a plan prints it
     NOTE = auto()  # is added to the plan's notes
     QUESTION = auto()  # asks on a terminal, and is otherwise silent
     WARNING = auto()  # asks on a terminal, and warns a script
@@ -18,7 +18,7 @@ class Severity(Enum):
 
 
 class Finding(NamedTuple):
-    """Describes something that the user may not intend, and its remedy. With `in_plan`, a preview lists it in the plan's notes."""
+    """Describes something that the user may not intend, and its remedy. With `in_plan`, a plan lists it in its notes."""
 
     text: str
     severity: Severity = Severity.WARNING

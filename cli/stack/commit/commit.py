@@ -1,4 +1,4 @@
-"""Previews and commits a deployment, as the options of its command require."""
+"""Plans and commits a deployment, as the options of its command require."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class DeploymentSender:
     def encode(self, images: Mapping[str, Image]) -> DeploymentBody:
         return self._options.body or build_deployment(self._checkout, self._stack, images)
 
-    def preview(self, images: Mapping[str, Image], *, resolves_images: bool = True) -> Plan:
+    def plan(self, images: Mapping[str, Image], *, resolves_images: bool = True) -> Plan:
         body = self.encode(images)
         if not resolves_images:  # an empty pin skips the lookup, so a file can be checked before its images are loaded
             body = {**body, "Images": {name: {} for name in body["Project"]["services"]} | body["Images"]}

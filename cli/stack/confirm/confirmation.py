@@ -83,8 +83,8 @@ def _ask_about_tags(warning: str, moved_tags: Sequence[str]) -> bool:
     return answer in ("y", "yes")
 
 
-def report_preview(findings: Sequence[Finding]) -> None:
-    """Print the findings that a preview does not list in its plan. Raises CliError for an error."""
+def report_plan_findings(findings: Sequence[Finding]) -> None:
+    """Print the findings that a plan does not list in its notes. Raises CliError for an error."""
     printed = [finding for finding in findings if not finding.in_plan]
     Confirmation(yes=True).report(printed)
     for finding in _select(printed, Severity.REMINDER):

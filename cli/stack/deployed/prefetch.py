@@ -19,7 +19,7 @@ def prefetch_deploy_state(node: DeployTargetNode, loader: ProjectLoader) -> Abst
     stack_path = stack_api_path(stack)
     targets = [stored_values_path(stack), with_query(stack_path, {"summary": 1}), "/info"]
     with suppress(CliError, InvalidArgument):  # loading the project reports it
-        compose = loader.preview()
+        compose = loader.read_uninterpolated()
         if any(service.get("build") for service in compose["services"].values()):
             targets.append(stack_path)
         targets += node.prepare_path_requests(stack, compose)

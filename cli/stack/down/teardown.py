@@ -92,7 +92,7 @@ def _remove_within_scope(
 ) -> None:
     if scope is not None:
         body = {**body, "VolumeScope": scope.as_json()}
-    plan = _preview_removal(client, stack, body) if prompt or scope is not None else None
+    plan = _plan_removal(client, stack, body) if prompt or scope is not None else None
 
     limited = None
     if plan is not None and scope is not None and not plan.get("HasVolumeScope"):
@@ -110,8 +110,8 @@ def _remove_within_scope(
     _wait_for_removal(client, stack, delete_volumes_by_name(client, stack, limited), [])
 
 
-def _preview_removal(client: DaemonClient, stack: str, body: dict[str, Any]) -> Plan | None:
-    """Return the plan, or None if the managers are too old to preview a removal."""
+def _plan_removal(client: DaemonClient, stack: str, body: dict[str, Any]) -> Plan | None:
+    """Return the plan, or None if the managers are too old to plan a removal."""
     try:
         plan: Plan = client.post(stack_api_path(stack, "down/plan"), body)
     except ApiError as error:
@@ -134,7 +134,7 @@ def _confirm_volume_deletion(client: DaemonClient, stack: str, names: list[str] 
 
 
 def _guess_stack_volumes(client: DaemonClient, stack: str) -> list[str]:
-    """Return the volumes that the stack names or mounts, because managers of 0.2.0 cannot preview a removal."""
+    """Return the volumes that the stack names or mounts, because managers of 0.2.0 cannot plan a removal."""
     volumes = fetch_cluster_volumes(client) or {}
     return [
         name

@@ -28,20 +28,20 @@ class _Plan(NamedTuple):
     restricted_ports: list[str] | None
 
 
-class FirewallPreview(NamedTuple):
+class EnablePlan(NamedTuple):
     is_enabled: bool | None  # None if the administrator has not decided yet
     commands: list[str]
     restricted_ports: list[str]
 
 
-def preview_enable(ports: Sequence[str], *, outbound_only: bool = False) -> FirewallPreview:
+def plan_enable(ports: Sequence[str], *, outbound_only: bool = False) -> EnablePlan:
     """Return what `enable` would do."""
     config = load_config()
     plan = _plan(_for_setup(config, ports, outbound_only=outbound_only))
-    return FirewallPreview(config.enabled if config else None, plan.commands, plan.restricted_ports or [])
+    return EnablePlan(config.enabled if config else None, plan.commands, plan.restricted_ports or [])
 
 
-def preview_remove() -> list[str]:
+def plan_remove() -> list[str]:
     config = load_config()
     return _plan(replace(config, enabled=False)).commands if config else []
 

@@ -1,4 +1,4 @@
-"""Endpoints that preview, start and configure task rebalancing."""
+"""Endpoints that plan, start and configure task rebalancing."""
 
 from __future__ import annotations
 

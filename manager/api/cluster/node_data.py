@@ -16,7 +16,7 @@ from common.protocol.node_data import (
     NodeDataReport,
 )
 from manager.api.base import Endpoints
-from manager.api.cluster.drain_preview import DrainPreview
+from manager.api.cluster.drain_plan import DrainPlan
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.state.backups.backup_repositories import can_copy_backups, find_targets_lost_with_node
@@ -41,10 +41,10 @@ class NodeRemovalWarningsApi(Endpoints):
         view = self._context.view
         node = require_object(view, Node, request.match_info["id"])
         drained = [require_object(view, Node, id) for id in request.query.getall("drain", [])]
-        preview = DrainPreview(view, drained)
+        plan = DrainPlan(view, drained)
         images = http.query_bool(request, "images", default=True)
-        warnings = describe_data_lost_with_node(preview.view, node, images=images)
-        warnings += dict.fromkeys(_describe_stranded_services(preview.view, node))
+        warnings = describe_data_lost_with_node(plan.view, node, images=images)
+        warnings += dict.fromkeys(_describe_stranded_services(plan.view, node))
 
         unique_blobs = sum(1 for _ in find_unique_content(view, node))
         targets = find_targets_lost_with_node(view, node)
@@ -53,7 +53,7 @@ class NodeRemovalWarningsApi(Endpoints):
             warnings=warnings,
             unique_blobs=unique_blobs,
             syncing_targets=syncing,
-            moving_volumes=preview.moved_volumes,
+            moving_volumes=plan.moved_volumes,
             image_waits=[*_report_task_waits(view, node), *_report_volume_waits(view, node)],
         )
         return http.json_response(report)

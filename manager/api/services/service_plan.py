@@ -1,4 +1,4 @@
-"""Previews a service update, using the same rules as a stack plan."""
+"""Plans a service update, using the same rules as a stack plan."""
 
 from __future__ import annotations
 

@@ -90,7 +90,7 @@ class StackRemovalApi(Endpoints):
     def routes(self) -> list[web.RouteDef]:
         return [
             web.post(f"{PATH}/down", self.take_down),
-            web.post(f"{PATH}/down/plan", self.preview),
+            web.post(f"{PATH}/down/plan", self.plan),
             web.delete(PATH, self.remove_stack),
             web.delete("/shoal/v1/cluster/stacks/{name}/services", self.remove_services),
         ]
@@ -108,7 +108,7 @@ class StackRemovalApi(Endpoints):
 
         return http.json_response(await self._context.transact(build))
 
-    async def preview(self, request: web.Request) -> web.Response:
+    async def plan(self, request: web.Request) -> web.Response:
         """Respond with the plan of `take_down`, and change nothing."""
         stack = _require_stack_access(request)
         body = await http.read_json(request, StackRemovalRequest)

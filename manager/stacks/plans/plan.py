@@ -1,4 +1,4 @@
-"""Describes what a stack deploy changes. A plan serves both as the dry-run preview and as the result of a deploy."""
+"""Describes what a stack deploy changes. A plan is the result of both a dry run and a deploy."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def test_port_stays_restricted_while_its_allow_list_is_empty(rules: list[str]) -
     assert CLOSE_PUBLISHED_443 in refresh()
     rules.clear()
     assert OPEN_443 not in refresh()
-    assert OPEN_443 in sync.preview_enable([]).commands
+    assert OPEN_443 in sync.plan_enable([]).commands
 
 
 def test_trusted_address_restricts_no_port(rules: list[str]) -> None:
@@ -110,7 +110,7 @@ def test_development_node_closes_its_ports_until_it_is_a_regular_node_again(
 
 def test_ufw_rule_of_the_administrator_opens_a_published_port_of_a_development_node(rules: list[str]) -> None:
     rules += ["-s 192.0.2.1/32 -j DROP", "-p tcp -m tcp --dport 8080 -j ACCEPT"]
-    commands = sync.preview_enable([], outbound_only=True).commands
+    commands = sync.plan_enable([], outbound_only=True).commands
     assert [command for command in commands if command.startswith("iptables -w -I SHOAL-UFW")] == [
         "iptables -w -I SHOAL-UFW 1 -s 192.0.2.1/32 -j DROP",
         "iptables -w -I SHOAL-UFW 2 -p tcp -m conntrack --ctorigdstport 8080 -j ACCEPT",

@@ -411,9 +411,9 @@ def test_development_node_gets_no_pool_and_no_open_port(
     new_ext4_server: FakeMachine, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert command.main(["--dev"]) == 0
-    preview = capsys.readouterr().out
-    assert "development node" in preview
-    assert "XFS" not in preview
+    plan = capsys.readouterr().out
+    assert "development node" in plan
+    assert "XFS" not in plan
     assert not new_ext4_server.config_file.exists()
 
     assert command.main(["--dev", "--volume-pool=file", "--yes"]) == 1

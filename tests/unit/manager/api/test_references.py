@@ -216,9 +216,9 @@ async def test_node_removal_names_the_abandoned_data_and_records_the_loss(manage
     placement = VolumePlacement(id="p", spec=VolumePlacementSpec(name="data"), primary="w1")
     cache = replace(placement, id="q", spec=VolumePlacementSpec(name="cache", reprovision=True))
     await manager.store.commit([PutObject(placement), PutObject(cache)])
-    preview = await manager.get(f"{NODE_DATA_PATH}/w1")
-    assert [text.split()[1] for text in preview["Warnings"]] == ["data", "plain", "shop_db"]
-    assert await manager.call("DELETE", "/nodes/w1") == (200, {"Warnings": preview["Warnings"]})
+    plan = await manager.get(f"{NODE_DATA_PATH}/w1")
+    assert [text.split()[1] for text in plan["Warnings"]] == ["data", "plain", "shop_db"]
+    assert await manager.call("DELETE", "/nodes/w1") == (200, {"Warnings": plan["Warnings"]})
     losses = {p.spec.name: [loss.cause for loss in p.losses] for p in manager.store.view().all(VolumePlacement)}
     assert losses == {"data": ["node w1 was removed"], "cache": []}
 

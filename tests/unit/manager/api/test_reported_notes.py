@@ -28,20 +28,20 @@ async def deploy(manager: Api, services: dict[str, Any], volumes: dict[str, Any]
     return notes
 
 
-async def preview(manager: Api, services: dict[str, Any], volumes: dict[str, Any]) -> list[str]:
+async def plan_notes(manager: Api, services: dict[str, Any], volumes: dict[str, Any]) -> list[str]:
     plan = await manager.post(SHOP, {"Project": {"services": services, "volumes": volumes}}, **{"dry-run": "1"})
     notes: list[str] = plan["Notes"]
     return notes
 
 
 async def test_shared_volume_is_reported_by_the_first_deploy_and_every_plan(manager: Api) -> None:
-    (note,) = await preview(manager, database(2), PLAIN_VOLUME)
+    (note,) = await plan_notes(manager, database(2), PLAIN_VOLUME)
     assert note.startswith(SHARED)
 
     assert await deploy(manager, database(2), volumes=PLAIN_VOLUME) == [note]
     assert await deploy(manager, database(2), volumes=PLAIN_VOLUME) == []
     assert await deploy(manager, {**database(2), "web": {"image": "busybox"}}, volumes=PLAIN_VOLUME) == []
-    assert await preview(manager, database(2), PLAIN_VOLUME) == [note]
+    assert await plan_notes(manager, database(2), PLAIN_VOLUME) == [note]
 
 
 async def test_shared_volume_is_reported_each_time_that_it_becomes_shared(manager: Api) -> None:
@@ -70,4 +70,4 @@ async def test_two_servers_are_reported_once_after_the_second_joins(manager: Api
     (note,) = await deploy(manager, database(1), volumes=volumes)
     assert expected in note
     assert await deploy(manager, database(1), volumes=volumes) == []
-    assert await preview(manager, database(1), volumes) == [note]
+    assert await plan_notes(manager, database(1), volumes) == [note]

@@ -16,7 +16,7 @@ from manager.state.volumes.volume_lineage import describe_placement_conflict
 from manager.store.base import StoreView
 
 
-class DrainPreview:
+class DrainPlan:
     """Holds a `view` in which the ready nodes are drained, and every volume that can leave them has moved."""
 
     def __init__(self, view: StoreView, nodes: Sequence[Node]) -> None:
