@@ -29,7 +29,7 @@ from cli.show.tasks import IdToNameResolver
 from cli.stack.build.images import FullImagePlan
 from cli.stack.checkout.shared_images import find_image_building_services
 from cli.stack.checks.finding import Finding
-from cli.stack.checks.registry import FILE_CHECKS
+from cli.stack.checks.registry import DeployMode
 from cli.stack.confirm.target import check_remote_target
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
@@ -165,7 +165,7 @@ class FileWatchSession:
         _print_status(f"Building {', '.join(names)}")
         images = FullImagePlan(node, project, StatusLines(names, quiet=self._hide_progress, live=False))
         try:
-            plan = Deploy(node, project, images, checks=FILE_CHECKS).run()
+            plan = Deploy(node, project, images, mode=DeployMode.FILES).run()
         except CliError as error:
             _print_status(error.message)
             return

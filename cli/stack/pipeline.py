@@ -8,7 +8,7 @@ A commit names the revision that was checked. If another deploy has replaced it,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import ApiError, CliError
@@ -19,7 +19,7 @@ from cli.stack.checkout.checkout import Checkout
 from cli.stack.checkout.directory_record import record_directory
 from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding
-from cli.stack.checks.registry import CHECKS, PREVIEW_CHECKS, Check
+from cli.stack.checks.registry import CHECKS, DeployMode
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
 from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
 from cli.stack.commit.request import with_notes
@@ -46,14 +46,14 @@ class Deploy:
         images: ImagePlan,
         options: CommitOptions | None = None,
         *,
-        checks: Sequence[Check] = CHECKS,
+        mode: DeployMode = DeployMode.UP,
         confirmation: Confirmation | None = None,
     ) -> None:
         self._node = node
         self._images = images
         self._options = options or CommitOptions()
         self._is_preview = bool(project.compose.preview_group)
-        self._checks = [check for check in checks if check in PREVIEW_CHECKS or not self._is_preview]
+        self._mode = mode
         self._findings: list[Finding] = []
         self.confirmation = confirmation or Confirmation(yes=project.is_confirmed or self._is_preview)
 
@@ -68,8 +68,9 @@ class Deploy:
         self._findings = []
         try:
             with reporting_compose_errors(self._options.exit_code, self._checkout.project.compose):
-                for check in self._checks:
-                    self._findings += check(self._checkout, self._stack)
+                for check in CHECKS:
+                    if check.applies(self._mode, self._checkout, self._stack):
+                        self._findings += check.find(self._checkout, self._stack)
         except CliError:
             self.confirmation.report(self._findings)  # an incomplete checkout often explains the error
             raise

@@ -22,7 +22,7 @@ from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.stack.build.existing_images import MissingImagePlan
-from cli.stack.checks.registry import ONE_OFF_CHECKS
+from cli.stack.checks.registry import DeployMode
 from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
 from cli.stack.confirm.announce import announce_remote_target
@@ -155,7 +155,7 @@ def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposePro
         "name": flags.container_name,
     }
     images = MissingImagePlan(node, project, rebuild=flags.build, as_run=one_off._replace(only=project.only))
-    command = Deploy(node, one_off, images, CommitOptions(one_off=options), checks=ONE_OFF_CHECKS)
+    command = Deploy(node, one_off, images, CommitOptions(one_off=options), mode=DeployMode.ONE_OFF)
     names = [name for name in project.only if name not in one_off.only]
     if not names:
         return command.run()

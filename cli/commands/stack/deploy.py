@@ -20,7 +20,7 @@ from cli.service.watch import wait_for_service
 from cli.session import CliSession
 from cli.stack.arguments import stack_argument
 from cli.stack.build.plan import ImagePlan
-from cli.stack.checks.registry import FILE_CHECKS
+from cli.stack.checks.registry import DeployMode
 from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
 from cli.stack.commit.request import encode_deployment
@@ -118,7 +118,7 @@ def deploy(
     )
     options = CommitOptions(body=body, exit_code=1)
     plan = Deploy(
-        DeployTargetNode(client), ComposeProject(name, compose), ImagePlan(), options, checks=FILE_CHECKS
+        DeployTargetNode(client), ComposeProject(name, compose), ImagePlan(), options, mode=DeployMode.FILES
     ).run()
     print_plan_notes(plan)
     changed = {step["Name"] for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] != "keep"}

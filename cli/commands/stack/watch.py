@@ -13,7 +13,7 @@ from cli.flags.command import ShoalCommand
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.build.images import FullImagePlan
-from cli.stack.checks.registry import FILE_CHECKS, SETTING_CHECKS
+from cli.stack.checks.registry import DeployMode
 from cli.stack.commit.plan import print_plan_notes
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.load import load_and_announce_project
@@ -41,7 +41,8 @@ def watch(session: CliSession, /, no_up: bool, prune: bool, quiet: bool, yes: bo
     project = project._replace(is_confirmed=yes)
     node = DeployTargetNode(client)
     images = FullImagePlan(node, project, StatusLines(project.only or project.compose["services"], quiet=quiet))
-    deploy = Deploy(node, project, images, checks=SETTING_CHECKS if no_up else (*SETTING_CHECKS, *FILE_CHECKS))
+    mode = DeployMode.WATCH_START if no_up else DeployMode.WATCH_START | DeployMode.FILES
+    deploy = Deploy(node, project, images, mode=mode)
     deploy.confirm(lambda: check_watch_target(session, project))
     with create_watch_session(session, project, quiet=quiet, prune=prune) as watcher:
         plan = None

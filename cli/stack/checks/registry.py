@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from enum import Flag, auto
+from typing import NamedTuple
 
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checks.client_mounts import check_bind_mounts
@@ -20,38 +22,41 @@ from cli.stack.checks.split_variables import check_split_variables
 from cli.stack.checks.unfetched import check_unfetched_files
 from cli.stack.deployed.stack import DeployedStack
 
-Check = Callable[[Checkout, DeployedStack], list[Finding]]
+
+class DeployMode(Flag):
+    UP = auto()  # also `plan`, `compose create` and followed commits
+    WATCH_START = auto()  # `watch`, which adds FILES unless it has --no-up
+    FILES = auto()  # `stack deploy`, and each deploy of `watch`
+    ONE_OFF = auto()  # changes no deployed setting
 
 
-def _except_in_development(check: Check) -> Check:
-    """Exempt the directory that deployed the project to a development node."""
-    return lambda checkout, stack: [] if stack.is_own_development_stack else check(checkout, stack)
+class Check(NamedTuple):
+    find: Callable[[Checkout, DeployedStack], list[Finding]]
+    modes: DeployMode
+    # Most checks protect deployed settings from another checkout, whereas a preview follows its branch wherever that goes.
+    in_previews: bool = False
+    in_development: bool = True  # for the directory that deployed the project to a development node
+
+    def applies(self, mode: DeployMode, checkout: Checkout, stack: DeployedStack) -> bool:
+        if not mode & self.modes:
+            return False
+        if checkout.project.compose.preview_group and not self.in_previews:
+            return False
+        return self.in_development or not stack.is_own_development_stack
 
 
-CHECKS: tuple[Check, ...] = (
-    _except_in_development(check_settings),
-    _except_in_development(check_local_values),
-    _except_in_development(check_split_variables),
-    _except_in_development(check_origin),
-    _except_in_development(check_missing_commit),
-    check_defaulted_variables,
-    check_database_ports,
-    check_unfetched_files,
-    check_renamed_directory,
-    check_project_files,
-    check_local_secrets,
-    check_bind_mounts,
-)
-# The commands that run only some of the checks. `watch` runs these two groups, and `stack deploy` the second.
-SETTING_CHECKS = CHECKS[: CHECKS.index(check_database_ports)]
-FILE_CHECKS: tuple[Check, ...] = (check_renamed_directory, check_project_files, check_local_secrets, check_bind_mounts)
-# The other checks protect deployed settings from another checkout, whereas a preview follows its branch wherever that goes.
-PREVIEW_CHECKS: tuple[Check, ...] = (check_unfetched_files, check_project_files)
-# A one-off command changes no deployed setting.
-ONE_OFF_CHECKS: tuple[Check, ...] = (
-    check_database_ports,
-    check_unfetched_files,
-    check_renamed_directory,
-    check_project_files,
-    check_bind_mounts,
+# The findings are reported in this order.
+CHECKS = (
+    Check(check_settings, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_local_values, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_split_variables, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_origin, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_missing_commit, DeployMode.UP | DeployMode.WATCH_START, in_development=False),
+    Check(check_defaulted_variables, DeployMode.UP | DeployMode.WATCH_START),
+    Check(check_database_ports, DeployMode.UP | DeployMode.ONE_OFF),
+    Check(check_unfetched_files, DeployMode.UP | DeployMode.ONE_OFF, in_previews=True),
+    Check(check_renamed_directory, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF),
+    Check(check_project_files, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),
+    Check(check_local_secrets, DeployMode.UP | DeployMode.FILES),
+    Check(check_bind_mounts, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF),
 )

@@ -14,7 +14,7 @@ from common.api.response_values import optional_struct_json, struct_json, timest
 from common.auth import caller
 from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import check_stack_name
-from common.errors import InvalidArgument, NotFound, Unavailable
+from common.errors import NotFound, Unavailable
 from common.ids import random_object_id
 from common.model import Deployment, GitOpsSource, Node, Revision, Service, ServiceSpec, Stack
 from common.model.variables import VariablesUpdate
@@ -35,17 +35,16 @@ from common.responses.stacks import (
 from manager.api.base import Endpoints
 from manager.api.networks.ports import local_port_owners
 from manager.api.services.locate import node_location_fields
+from manager.api.stacks.deploy_checks import DeployMode, DeployRequest, Stage, run_checks
 from manager.dispatcher.liveness import current_heartbeat_timing, session_heartbeat_timing
 from manager.stacks.checkouts.deployed_builds import record_deployed_builds
 from manager.stacks.compose_import.planning import (
-    check_nothing_left_behind,
     describe_possible_projects,
     plan_import,
     without_imported_ports,
 )
 from manager.stacks.deploys.apply_variables import plan_apply_variables
 from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
-from manager.stacks.deploys.deployed_variables import check_client_read_env_files
 from manager.stacks.deploys.no_start import without_starting_services
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.deploys.ports import check_port_conflicts
@@ -56,7 +55,7 @@ from manager.stacks.deploys.rollback import (
     find_directly_updated_services,
 )
 from manager.stacks.deploys.side_effects import with_side_effects
-from manager.stacks.deploys.stale_deploy import check_deploy_is_current, identify_revision
+from manager.stacks.deploys.stale_deploy import identify_revision
 from manager.stacks.gitops.builds import describe_sync_failure
 from manager.stacks.gitops.gitops import (
     disable_gitops_sync,
@@ -67,10 +66,9 @@ from manager.stacks.gitops.gitops import (
 )
 from manager.stacks.history.history import build_stack_history, deploys_json
 from manager.stacks.history.serving import describe_serving
-from manager.stacks.paths.path_histories import check_moves_respected
-from manager.stacks.paths.project_paths import check_project_volumes_kept, describe_deployed_paths
+from manager.stacks.paths.project_paths import describe_deployed_paths
 from manager.stacks.plans.plan import DeployPlan, DeployRejected
-from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
 from manager.stacks.revisions import (
     default_rollback_revision,
     find_stack,
@@ -86,12 +84,10 @@ from manager.stacks.services.services import VolumeMismatch
 from manager.stacks.variables.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variables.variable_scope import record_shared_scope
 from manager.state.access import audit
-from manager.state.previews.previews import find_group_of_stack
 from manager.state.scoped_view import view_for_caller
 from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation import confinement
-from manager.validation.preview_records import check_stack_name_unreserved
 from manager.validation.references import check_image_restorable
 
 PATH = "/shoal/v1/cluster/stacks"
@@ -180,29 +176,12 @@ class StacksApi(Endpoints):
         name = check_stack_name(request.match_info["name"])
         confinement.check_stack_access(name, caller.current_caller())
         body = await http.read_json(request, Deployment)
-        if not body.project.get("services"):
-            raise InvalidArgument(f"stack {name} has no services: use DELETE to remove a stack")
-        is_import = body.import_choice == IMPORT_PROJECT
-        check_stack_name_unreserved(self._context.store.view(), name)
-        if is_import and find_group_of_stack(self._context.store.view(), name):
-            raise InvalidArgument(f"preview {name} cannot import a Docker Compose project: omit --import")
-        previews_import = is_import and http.query_bool(request, "dry-run")
-
-        def check_is_current(view: StoreView) -> None:
-            if not previews_import:  # the client stores the server's env files only afterward
-                check_deploy_is_current(view, name, body, self._context.vault)
-
-        if body.checked_revisions:  # the next checks would blame the project for a stale view of its paths
-            check_is_current(self._context.store.view())
-        check_project_volumes_kept(self._context.store.view(), name, body.project, body.only)
-        check_client_read_env_files(self._context.store.view(), name, body, self._context.vault)
-        prepared = await asyncio.to_thread(prepare_deployment, name, replace(body, author=revision_author(body.author)))
-        check_moves_respected(self._context.store.view(), name, body.project)
+        mode = _read_deploy_mode(request, body)
+        checked = DeployRequest(name, replace(body, author=revision_author(body.author)), mode, self._context.vault)
+        prepared = await self._check_and_translate(checked)
 
         def build(view: StoreView) -> PlannedDeploy:
-            check_is_current(view)
-            if not is_import:
-                check_nothing_left_behind(view, prepared)
+            run_checks(view, checked, Stage.TRANSACTION)
             if body.build_attempt:
                 return plan_commit_deploy(view, prepared, self._context.vault)
             deployment = with_kept_contents(view, name, prepared.deployment, self._context.vault)
@@ -210,9 +189,10 @@ class StacksApi(Endpoints):
             deployment = replace(
                 deployment, notes=[*deployment.notes, *unused, *describe_possible_projects(view, prepared)]
             )
-            if is_import:
+            if body.import_choice == IMPORT_PROJECT:
+                is_plan = mode is DeployMode.IMPORT_PLAN
                 return plan_import(
-                    view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=previews_import
+                    view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=is_plan
                 )
             complete = keep_orphaned_services(view, prepared._replace(deployment=deployment))
             planned = plan_deploy(view, complete, self._context.vault)
@@ -230,10 +210,8 @@ class StacksApi(Endpoints):
         """Create a temporary job from the service in `Only`. The plan's only service step names the job."""
         name = check_stack_name(request.match_info["name"])
         confinement.check_stack_access(name, caller.current_caller())
-        prepared = await asyncio.to_thread(prepare_deployment, name, await http.read_json(request, Deployment))
-        check_nothing_left_behind(self._context.store.view(), prepared)
-        check_moves_respected(self._context.store.view(), name, prepared.deployment.project)
-        check_client_read_env_files(self._context.store.view(), name, prepared.deployment, self._context.vault)
+        body = await http.read_json(request, Deployment)
+        prepared = await self._check_and_translate(DeployRequest(name, body, DeployMode.ONE_OFF, self._context.vault))
         detach, use_aliases = http.query_bool(request, "detach"), http.query_bool(request, "use-aliases")
         options = OneOffOptions(random_object_id()[:8], detach, use_aliases, request.query.get("name", ""))
         return await self._plan_or_apply(
@@ -312,6 +290,12 @@ class StacksApi(Endpoints):
         name = request.match_info["name"]
         return await self._commit_and_respond(lambda view: (disable_gitops_sync(view, name), None))
 
+    async def _check_and_translate(self, request: DeployRequest) -> PreparedDeployment:
+        run_checks(self._context.store.view(), request, Stage.RECEIVED)
+        request.prepared = await asyncio.to_thread(prepare_deployment, request.name, request.deployment)
+        run_checks(self._context.store.view(), request, Stage.TRANSLATED)
+        return request.prepared
+
     async def _plan_or_apply(
         self, request: web.Request, build: Callable[[StoreView], PlannedDeploy], deployment: Deployment | None = None
     ) -> web.Response:
@@ -376,6 +360,12 @@ def revision_author(claimed: str) -> str:
     """Return USER@ADDRESS for a remote caller, as in the audit log. For local callers, who are all root, return `claimed`."""
     user = caller.current_caller()
     return f"{user.name}@{user.address}" if user.address else claimed
+
+
+def _read_deploy_mode(request: web.Request, deployment: Deployment) -> DeployMode:
+    if deployment.import_choice != IMPORT_PROJECT:
+        return DeployMode.DEPLOY
+    return DeployMode.IMPORT_PLAN if http.query_bool(request, "dry-run") else DeployMode.IMPORT
 
 
 def _audit_as_commit(commit: str) -> None:

@@ -307,7 +307,7 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
     "stale revision is accepted": (
         "overtaken-deploy-is-checked",
         "overlapping deploys",
-        ("manager.api.stacks.stacks.check_deploy_is_current", lambda *_: None),
+        ("manager.api.stacks.deploy_checks.check_deploy_is_current", lambda *_: None),
     ),
     "rollback reruns migrations": (
         "rollback-runs-no-migration",
