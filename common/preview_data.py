@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from common.compose.names import STACK_LABEL
-from common.model import Preview, Volume, VolumeSpec
+from common.model import Preview, PreviewGroup, Volume, VolumeSpec
 from common.text.image_reference import ImageReference
 
 PREVIEW_ID_LABEL = "shoal.preview-id"
@@ -32,6 +32,13 @@ def build_removal_request(preview: Preview) -> Volume:
     labels = {STACK_LABEL: preview.spec.name, PREVIEW_ID_LABEL: preview.id}
     spec = VolumeSpec(name=f"{preview.spec.name}/{preview.id}", labels=labels)
     return Volume(id=removal_request_id(preview.id), spec=spec)
+
+
+def build_cache_removal_request(group: PreviewGroup) -> Volume:
+    """Return the request that all nodes delete the group's build cache, the only data with its ID. It names no stack."""
+    labels = {STACK_LABEL: "", PREVIEW_ID_LABEL: group.id}
+    spec = VolumeSpec(name=f"{group.spec.name}/{group.id}", labels=labels)
+    return Volume(id=removal_request_id(group.id), spec=spec)
 
 
 def has_stack_prefix(name: str, stack: str) -> bool:

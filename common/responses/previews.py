@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class PreviewJson(TypedDict):
     ID: str
     Name: str
     Group: str
+    GroupID: NotRequired[str]  # since 0.7.0
     URLs: list[str]
     Commit: str
     Services: int

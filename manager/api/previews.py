@@ -14,6 +14,7 @@ from common.errors import NotFound
 from common.ids import random_object_id
 from common.model import Preview, PreviewGroup, PreviewGroupSpec, Secret, Service, StackVariables
 from common.model.base import Spec
+from common.preview_data import build_cache_removal_request
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.responses.previews import PreviewGroupJson, PreviewJson
 from manager.api.base import Endpoints
@@ -111,13 +112,17 @@ class PreviewGroupsApi(Endpoints):
         return http.json_response(await self._context.transact(build, in_thread=True))
 
     async def remove(self, request: web.Request) -> web.Response:
-        """Delete a group without previews, and its variables."""
+        """Delete a group without previews, its variables and its build cache."""
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             group = _require_group(view, request.match_info["name"])
             check_group_removable(view, group.spec.name)
             variables = view.find(StackVariables, "name", group.spec.name)
-            return [DeleteObject(group), *map(DeleteObject, variables)], None
+            return [
+                DeleteObject(group),
+                *map(DeleteObject, variables),
+                PutObject(build_cache_removal_request(group)),
+            ], None
 
         return await self._commit_and_respond(build)
 
@@ -153,6 +158,7 @@ def _preview_json(view: StoreView, preview: Preview) -> PreviewJson:
         "ID": preview.id,
         "Name": name,
         "Group": group.spec.name,
+        "GroupID": group.id,
         "URLs": sorted(urls, key=lambda url: (len(url), url)),  # the main hostname is the shortest
         "Commit": source.commit if source else "",
         "Services": len(services),

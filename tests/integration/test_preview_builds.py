@@ -131,20 +131,26 @@ def list_node_data(site: BuildNode) -> set[str]:
     return {*images, *map(str, directories)}
 
 
-def test_each_creation_has_its_own_cache_which_is_deleted_with_it(site: BuildNode) -> None:
-    for stack in ("shop", "shop-pr-40"):
-        assert "builds=1" in build(site, "boss", COUNT_BUILDS, f"{REGISTRY}/{stack}/counter")
+def test_previews_share_the_cache_of_their_group_which_is_deleted_with_it(site: BuildNode) -> None:
+    def count_builds(stack: str, **query: str) -> str:
+        return build(site, "boss", COUNT_BUILDS, f"{REGISTRY}/{stack}/counter", **query)
+
+    site.shoal("preview", "create", "other-pr", "--domain", "other.internal")
+    for stack in ("shop", "blog-pr-web", "other-pr-1"):
+        assert "Successfully" in count_builds(stack)
     before = list_node_data(site)
 
-    tag = f"{REGISTRY}/shop-pr-4/counter"
     for _ in range(2):
-        assert "builds=1" in build(site, "boss", COUNT_BUILDS + "\nRUN false", tag)
-        assert "Using cache" in build(site, "ci", COUNT_BUILDS, tag)
-        assert "builds=2" in build(site, "ci", COUNT_BUILDS, tag, nocache="1")
-        site.host.docker("tag", "busybox", f"{REGISTRY}/shop-pr-4/base")
+        site.shoal("preview", "create", "blog-pr", "--domain", "blog.internal")
+        assert "builds=1" in build(site, "boss", COUNT_BUILDS + "\nRUN false", f"{REGISTRY}/blog-pr-1/counter")
+        assert "Using cache" in count_builds("blog-pr-1")
+        site.host.docker("tag", "busybox", f"{REGISTRY}/blog-pr-1/base")
+        site.shoal("preview", "rm", "blog-pr-1")
 
-        site.shoal("preview", "rm", "shop-pr-4")
-        until(lambda: list_node_data(site) == before, "only the preview's data is deleted")
+        assert "Using cache" in count_builds("blog-pr-2")
+        assert "builds=2" in count_builds("blog-pr-2", nocache="1")
+        site.shoal("preview", "rm", "blog-pr-2", "blog-pr")
+        until(lambda: list_node_data(site) == before, "only the group's data is deleted")
 
 
 def test_token_deploys_a_new_preview_whose_uploads_stay_private(site: BuildNode) -> None:
@@ -169,7 +175,10 @@ def test_token_deploys_a_new_preview_whose_uploads_stay_private(site: BuildNode)
         assert bitmap in site.post("ci", "/shoal/v1/content/missing", prefix, stack=stack, tree="x")
 
     shoal("preview", "rm", "shop-pr-5", "shop-pr-6")
-    until(lambda: list_node_data(site) == before, "the images and uploads are deleted")
+    until(
+        lambda: all("/build/snapshots/" in each for each in list_node_data(site) ^ before),
+        "the images and uploads are deleted, and only the group's cached steps stay",
+    )
 
 
 def test_task_cannot_run_a_local_image_that_another_deploy_built(site: BuildNode) -> None:

@@ -68,9 +68,10 @@ def test_removal_after_stack_rm_spares_productions_identical_image(shoald: Daemo
 
 def test_removal_after_a_failed_first_build_leaves_nothing(shoald: Daemon, tmp_path: Path) -> None:
     before = list_data(shoald)
-    assert shoald.shoal(*write_project(tmp_path, "COPY Dockerfile /\nRUN false"), "shop-pr-2").returncode
-    run_shoal(shoald, "preview", "rm", "shop-pr-2")
-    assert list_data(shoald) == before
+    run_shoal(shoald, "preview", "create", "wiki-pr", "--domain", "wiki.internal")
+    assert shoald.shoal(*write_project(tmp_path, "COPY Dockerfile /\nRUN false"), "wiki-pr-2").returncode
+    run_shoal(shoald, "preview", "rm", "wiki-pr-2", "wiki-pr")
+    until(lambda: list_data(shoald) == before, "the group's build cache is deleted too")
 
 
 def test_production_keeps_a_previews_image(shoald: Daemon, tmp_path: Path) -> None:

@@ -95,15 +95,22 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
 class BuildConfinement:
     """Ties a build to `stack`. `check_repository` raises Forbidden if an image's repository belongs to another user's stack.
 
-    Otherwise, it returns the owner or "". `preview_id` is set if the stack is a preview.
+    Otherwise, it returns the owner or "". `preview_id` and `group_id` are set if the stack is a preview.
     """
 
     stack: str
     check_repository: Callable[[ImageReference], Awaitable[str]]
     preview_id: str = ""
+    group_id: str = ""
 
     def scope_cache_name(self, name: str) -> str:
-        """Return a cache key or cache mount ID that no other stack can produce, because stack names contain no colon."""
+        """Return a cache key or cache mount ID that only this stack can produce, or only the previews of its group."""
+        if self.group_id:
+            return preview_cache_prefix(self.group_id) + name
+        return self.scope_upload_name(name)
+
+    def scope_upload_name(self, name: str) -> str:
+        """Return a workspace name that no other stack can produce, because stack names contain no colon."""
         if self.preview_id:
             return preview_cache_prefix(self.preview_id) + name
         return f"stack {self.stack}: {name}"
@@ -113,9 +120,9 @@ class BuildConfinement:
 ConfineBuild = Callable[[BuildRequest, Iterable[str]], AbstractAsyncContextManager[BuildConfinement | None]]
 
 
-def preview_cache_prefix(preview_id: str) -> str:
-    """Return the prefix of a preview's cache keys, cache mounts and workspaces, or "" without a preview."""
-    return f"preview {preview_id}: " if preview_id else ""
+def preview_cache_prefix(owner_id: str) -> str:
+    """Return the prefix of a preview's workspaces, or of a group's cache keys and cache mounts. It is "" without an owner."""
+    return f"preview {owner_id}: " if owner_id else ""
 
 
 class BuildClient(Protocol):

@@ -115,7 +115,8 @@ class RunningBuild:
     def cache_key(self, kind: str, parent: str, *parts: object) -> str:
         """Return the key of a step in the part of the build cache that this build may use."""
         key = build_step_cache_key(self.scope_cache_name(kind), parent, *parts)
-        return preview_cache_prefix(self.preview_id) + key
+        group_id = self.confinement.group_id if self.confinement else ""
+        return preview_cache_prefix(group_id) + key
 
     @property
     def preview_id(self) -> str:

@@ -1,6 +1,7 @@
 """Deletes what the builds of a preview leave on this node, except for its tags (worker/disk/preview_images.py).
 
-Its cache keys, cache mounts and uploads are named after the ID of its record, so a later preview of the same name shares none of them.
+Its uploads are named after the ID of its record, so a later preview of the same name shares none of them. Cache keys and cache mounts
+are named after the ID of its group. They stay until the group is removed, or the cache's size limit evicts them.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class PreviewBuildData:
             self._busy_ids.remove(preview_id)
 
     async def remove(self, stack: str, preview_id: str) -> None:
-        """Delete the preview's part of the build cache, and its untagged images. Raises Conflict while it is building."""
+        """Delete a preview's uploads and untagged images, or a group's cache. Raises Conflict while it is building."""
         assert preview_id  # an empty one would match all other data
         records = self._cache.find_by_prefix(preview_cache_prefix(preview_id))
         if preview_id in self._busy_ids or any(record.in_use for record in records):
@@ -45,3 +46,4 @@ class PreviewBuildData:
             self._images.removal.unregister_if_unused(image)
         if untagged:
             await self._images.components.garbage.collect()
+        self._cache.schedule_maintenance()  # layers that no image shares any more count toward the size limit

@@ -109,8 +109,8 @@ class DeployRoleImageAccess:
 
     @asynccontextmanager
     async def _confine_to_preview(self, preview: str) -> AsyncIterator[BuildConfinement]:
-        async with self.previews.register_and_confine(preview, renews=True) as preview_id:
-            yield BuildConfinement(preview, partial(self._find_owner_for_preview, preview), preview_id)
+        async with self.previews.renew_and_confine(preview) as (preview_id, group_id):
+            yield BuildConfinement(preview, partial(self._find_owner_for_preview, preview), preview_id, group_id)
 
     async def _find_preview_of_build(self, request: BuildRequest, content_stack: str = "") -> str:
         """Return the preview that owns a build's tags or content, or "". Raises Forbidden unless it owns all of them."""

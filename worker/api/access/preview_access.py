@@ -67,19 +67,29 @@ class PreviewAccess:
             caller.set_caller(user)
 
     @asynccontextmanager
-    async def register_and_confine(self, stack: str, *, renews: bool = False) -> AsyncIterator[str]:
+    async def register_and_confine(self, stack: str) -> AsyncIterator[str]:
         """Confine a block that leaves data on the node. Yield the preview's ID, or "" for another stack. Raises ShoalError."""
         if not await self.is_preview(stack):
             yield ""
             return
 
-        preview_id = "" if renews else await self._find_id(stack)
-        if not preview_id:
-            response = await self.manager.call("POST", f"{PREVIEWS_PATH}/{stack}")
-            preview_id = msgspec.json.decode(response, type=PreviewJson)["ID"]
+        preview_id = await self._find_id(stack) or (await self._register(stack))["ID"]
         with self.build_data.track_request(preview_id):
             async with self.confine(stack):
                 yield preview_id
+
+    @asynccontextmanager
+    async def renew_and_confine(self, stack: str) -> AsyncIterator[tuple[str, str]]:
+        """Confine the build of a preview. Yield its ID and its group's. Raises ShoalError."""
+        preview = await self._register(stack)
+        group_id = preview.get("GroupID", preview["ID"])  # with a 0.6.0 leader, each preview has its own cache
+        with self.build_data.track_request(preview["ID"]), self.build_data.track_request(group_id):
+            async with self.confine(stack):
+                yield preview["ID"], group_id
+
+    async def _register(self, stack: str) -> PreviewJson:
+        response = await self.manager.call("POST", f"{PREVIEWS_PATH}/{stack}")
+        return msgspec.json.decode(response, type=PreviewJson)
 
     async def _find_id(self, stack: str) -> str:
         async with self.confine(stack):  # the list then has no other preview

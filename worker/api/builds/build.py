@@ -285,7 +285,7 @@ class _BuildEndpoints:
         if not (name := request.query.get("folder")):
             raise InvalidArgument("missing required parameter 'folder'")
         if resources.confinement:
-            name = resources.confinement.scope_cache_name(name)
+            name = resources.confinement.scope_upload_name(name)
         text, transfer = await split_leading_dockerfile(stream_request_body(request), spec.dockerfile_name)
         mirror = await resources.stack.enter_async_context(self.builder.persistent_workspace(name))
         return msgspec.structs.replace(spec, dockerfile=text), await update_context_mirror(

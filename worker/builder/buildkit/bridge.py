@@ -191,7 +191,7 @@ class LLBBridgeService:
 
         async def persistent_dir(name: str) -> Path:
             if confinement:
-                name = confinement.scope_cache_name(name)
+                name = confinement.scope_upload_name(name)
             return await stack.enter_async_context(self._builder.persistent_workspace(name))
 
         return BuildSourceFetcher(
