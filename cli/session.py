@@ -33,6 +33,7 @@ class CliSession:
         self.debug = debug
         self.project_flags = ProjectFlags()  # the options that followed `shoal compose`
         self.fallback_project_name = ""  # like -p, but only if there is no compose file
+        self.is_dry_run = False  # `shoal compose --dry-run`
         self.has_announced_target = False
         self._endpoint: Endpoint | None = None
         self._client = client

@@ -9,9 +9,7 @@ _NO_INTERMEDIATE_CONTAINERS = "to inspect a stage, build it with `shoal build --
 ALTERNATIVES = {
     "alpha": "its experimental commands need `docker compose`, which also works on Shoal's socket",
     "bridge": "use `docker compose bridge`",
-    "commit": "use `shoal commit $(shoal compose ps -q SERVICE)`",
     "convert": "use `shoal compose config`",
-    "export": "use `shoal export $(shoal compose ps -q SERVICE)`",
     "publish": "use `docker compose publish`",
     "--all-resources": "remove it; `shoal compose config` shows unused resources without it",
     "--dry-run": "run `shoal plan` to see what `up` would change",
@@ -35,7 +33,6 @@ ALTERNATIVES = {
     "run -q": "use `shoal compose --progress quiet run`",
     "run --quiet-build": "use `shoal compose --progress quiet run`",
     "up --menu": "remove it; pass --watch to start in watch mode",
-    "wait --down-project": "run `shoal compose down` afterward",
 }
 
 

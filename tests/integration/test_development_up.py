@@ -170,3 +170,20 @@ def test_exec_uses_a_one_off_command_only_if_no_replica_runs(laptop: Laptop) -> 
 
     laptop.run("debug", "up", "-d")
     assert laptop.run("debug", "exec", "web", "sh", "-c", "echo $MODE") == "service"
+
+
+def test_global_dry_run_deploys_nothing(laptop: Laptop) -> None:
+    laptop.check_out("planned", {"web": service("sleep 999")})
+    assert "web" in laptop.run("planned", "--dry-run", "up", "-d")
+    assert not laptop.run("planned", "ps", "-aq")
+
+
+def test_exited_service_can_be_saved_until_wait_removes_its_project(laptop: Laptop) -> None:
+    laptop.check_out("awaited", {"tests": service("echo passed > /result"), "db": service("sleep 999")})
+    laptop.run("awaited", "-p", "named", "up", "-d")
+    laptop.run("awaited", "-p", "named", "wait", "tests")
+    laptop.run("awaited", "-p", "named", "commit", "tests", "localhost/result")
+    assert laptop.engine.docker("run", "--rm", "localhost/result", "cat", "/result") == "passed\n"
+
+    laptop.run("awaited", "-p", "named", "wait", "--down-project", "tests")
+    assert not laptop.run("awaited", "-p", "named", "ps", "-aq")

@@ -184,7 +184,7 @@ def execute(session: CliSession, /, service: str, index: int, **_: object) -> No
 def _find_exec_container(session: CliSession, name: str, index: int) -> str:
     """Return a replica's container or, if none runs, that of a one-off command. Raises CliError if there is neither."""
     try:
-        return _find_containers(session, name, index)[0]
+        return find_containers(session, name, index)[0]
     except (ApiError, ConnectError):
         raise
     except CliError:
@@ -200,7 +200,7 @@ def _find_exec_container(session: CliSession, name: str, index: int) -> str:
 @click.pass_obj
 def attach(session: CliSession, detach_keys: str, no_stdin: bool, sig_proxy: bool, index: int, service: str) -> None:
     """To type into a debugger, set `stdin_open: true` and `tty: true` on the service."""
-    container = _find_containers(session, service, index)[0]
+    container = find_containers(session, service, index)[0]
     code = attach_to_container(session.client, container, detach_keys, no_stdin=no_stdin, sig_proxy=sig_proxy)
     raise SilentExit(code)
 
@@ -221,7 +221,7 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
         raise click.UsageError("exactly one of the paths must be in a service, as SERVICE:PATH")
     if dest.container:
         announce_remote_project(session)
-    containers = _find_containers(session, src.container or dest.container, index, include_exited=True)
+    containers = find_containers(session, src.container or dest.container, index, include_exited=True)
     if src.container:
         copy_files(session.client, src._replace(container=containers[0]), dest, owners=archive, follow=follow_link)
         return
@@ -231,7 +231,7 @@ def cp(session: CliSession, archive: bool, follow_link: bool, index: int, source
         copy_files(session.client, src, dest._replace(container=container), owners=archive, follow=follow_link)
 
 
-def _find_containers(session: CliSession, name: str, index: int, *, include_exited: bool = False) -> list[str]:
+def find_containers(session: CliSession, name: str, index: int, *, include_exited: bool = False) -> list[str]:
     """Return the IDs of a service's containers, or only that of replica `index`. Raises CliError if there are none."""
     (service,) = find_project_services(session, [name])
     return [*map(task_container_id, find_replica_tasks(session.client, service, index, include_exited=include_exited))]

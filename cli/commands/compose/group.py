@@ -36,6 +36,7 @@ def set_progress_mode(mode: str | None) -> None:
 )
 @click.option("--no-ansi", is_flag=True, help="Same as --ansi never")
 @progress_option
+@click.option("--dry-run", is_flag=True, help="With `up`, only show what would change")
 @click.option(
     "--compatibility", is_flag=True, expose_value=False, help="Accepted for compatibility: `deploy` always applies"
 )
@@ -48,9 +49,23 @@ def set_progress_mode(mode: str | None) -> None:
 )
 @click.version_option(COMPOSE_VERSION, "-v", "--version", message=VERSION_LINE, help="Same as `shoal compose version`")
 @click.pass_obj
-def options(session: CliSession, /, ansi: str | None, no_ansi: bool, progress: str | None, **given: Any) -> None:
+def options(
+    session: CliSession, /, ansi: str | None, no_ansi: bool, progress: str | None, dry_run: bool, **given: Any
+) -> None:
+    if dry_run:
+        _request_dry_run(click.get_current_context())
     if ansi or no_ansi:
         os.environ[ANSI_VARIABLE] = ansi or "never"
     set_progress_mode(progress)
     session.project_flags = read_options(ProjectFlags, given)
     session.fallback_project_name = os.environ.get("COMPOSE_PROJECT_NAME", "")
+
+
+def _request_dry_run(ctx: click.Context) -> None:
+    """Pass --dry-run on to `up`. Raises UsageError for any other command, which would make its changes."""
+    if ctx.invoked_subcommand != "up":
+        from cli.compose.unsupported import describe_unsupported
+
+        command_path = f"{ctx.command_path} {ctx.invoked_subcommand}"
+        raise click.BadOptionUsage("--dry-run", describe_unsupported(command_path, "--dry-run"))
+    ctx.obj.is_dry_run = True

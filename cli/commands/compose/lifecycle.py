@@ -162,10 +162,16 @@ def scale(session: CliSession, /, names: tuple[str, ...], **_: object) -> None:
 
 
 @click.command(cls=ShoalCommand, usage="SERVICE [SERVICE...]", examples=["shoal compose wait tests"])
+@click.option("--down-project", is_flag=True, help="Then run `shoal compose down`")
 @names_argument("SERVICE")
 @click.pass_obj
-def wait(session: CliSession, names: tuple[str, ...]) -> None:
+def wait(session: CliSession, down_project: bool, names: tuple[str, ...]) -> None:
     """Exits with the first exit code that is not 0."""
     services: list[Service] = find_project_services(session, names)
     codes = [*wait_task_exit_codes(session.client, services)]
+    if down_project:
+        from cli.commands.stack.down import down
+
+        with down.make_context("down", [], parent=click.get_current_context().parent) as ctx:
+            down.invoke(ctx)
     raise SilentExit(next(filter(None, codes), 0))

@@ -178,6 +178,8 @@ def up(session: CliSession, /, **given: Any) -> None:
     the dependencies are neither followed nor stopped.
     """
     options = read_options(UpOptions, given)
+    if session.is_dry_run:
+        options = options._replace(dry_run=True)
     options.reject_conflicts()
     if options.no_color:
         os.environ["NO_COLOR"] = "1"

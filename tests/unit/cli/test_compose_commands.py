@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from cli import catalog
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.urls import image_api_path, stack_api_path
@@ -292,7 +293,8 @@ def test_version_option_prints_the_version(option: str, capsys: pytest.CaptureFi
 
 @pytest.mark.parametrize("key", ALTERNATIVES)
 def test_unsupported_commands_and_options_name_their_alternative(key: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert run_command_line(["compose", *key.split()]) != 0
+    command = ["down"] if key.startswith("-") else []
+    assert run_command_line(["compose", *key.split(), *command]) != 0
     assert f"does not support {key.split()[-1]}: {ALTERNATIVES[key]}" in capsys.readouterr().err
 
 
@@ -419,3 +421,32 @@ def test_images_does_not_split_the_id_of_an_unnamed_image(
     monkeypatch.setattr(info, "list_project_containers", lambda *_, **__: [container])
     assert run_command_line(["compose", "images"]) == 0
     assert capsys.readouterr().out.split()[-3:] == ["<none>", "<none>", "sha256:12"]
+
+
+def test_commit_and_export_use_the_container_of_a_replica(daemon: FakeDaemon, tmp_path: Path) -> None:
+    tasks = [
+        {
+            "ServiceID": "s1",
+            "Slot": slot,
+            "CreatedAt": "",
+            "Status": {"State": "complete", "ContainerStatus": container},
+        }
+        for slot, container in ((1, {"ContainerID": "first"}), (2, {"ContainerID": "second"}))
+    ]
+    daemon.responses["GET /tasks"] = json_response(tasks)
+    daemon.responses["POST /commit"] = json_response({"Id": "sha256:1"})
+    daemon.responses["GET /containers/first/export"] = chunked_response(b"archive")
+
+    assert run_command_line(["compose", "commit", "--index", "2", "web", "app:debug"]) == 0
+    assert daemon.lines[-1].startswith("POST /commit?container=second&repo=app&tag=debug")
+    assert run_command_line(["compose", "export", "-o", "web.tar", "web"]) == 0
+    assert (tmp_path / "web.tar").read_bytes() == b"archive"
+
+
+@pytest.mark.parametrize("command", sorted(catalog.COMPOSE.keys() - {"up"}))
+def test_global_dry_run_never_reaches_a_command_that_would_ignore_it(
+    command: str, daemon: FakeDaemon, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_command_line(["compose", "--dry-run", command]) == 125
+    assert f"shoal compose {command} does not support --dry-run" in capsys.readouterr().err
+    assert not daemon.requests

@@ -37,6 +37,7 @@ CHANGING = {
     "update": "--memory 1g web",
     "rename": "web site",
     "compose run": "web",
+    "compose commit": "web",
     "compose cp": "compose.yaml web:/",
     "service create": "--name web app",
     "service maintenance": "on web",
@@ -51,7 +52,7 @@ CHANGING = {
 }
 # `compose exec` and `exec` name their target only on a terminal, because stderr belongs to the user's command.
 NOT_CHANGING = {
-    "compose": "attach build config events exec images logs ls port ps pull push stats top version volumes wait",
+    "compose": "attach build config events exec export images logs ls port ps pull push stats top version volumes wait",
     "stack": "config diff history logs ls ps services",
     "service": "history inspect logs ls pins ps",
     "env": "ls",
