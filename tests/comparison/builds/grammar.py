@@ -1,0 +1,121 @@
+"""Lists the instructions that are generated. «name» is a slot with the values CHOICES[name], and § is the line's number."""
+
+import hashlib
+
+from tests.comparison.builds.files import PINNED_DOWNLOAD
+
+_CHECKSUM = hashlib.sha256(PINNED_DOWNLOAD).hexdigest()
+
+CHOICES = {
+    "image": ["localhost/base", "localhost/base:latest", "$BASE", "${UNSET:-localhost/base}", "localhost/configured"],
+    "parent": ["localhost/base", "$BASE", "localhost/configured", "first", "--platform=$BUILDPLATFORM first"],
+    "verb": ["COPY", "COPY", "ADD"],
+    "chown": ["", "", "", "--chown=app", "--chown=app:staff", "--chown=12", "--chown=12:34", "--chown=${UNSET:-5}:0"],
+    "chmod": ["", "", "", "", "--chmod=755", "--chmod=2775", "--chmod=u+x,go-w", "--chmod=a+rX", "--chmod=g=u"],
+    "link": ["--link", "--link --chown=12:34", "--link --chmod=755", "--link=false"],
+    "exclude": ["*.log", "**/*.log", "./.env", "lib/", "lib --exclude=!lib/util", "m*", "src/lib"],
+    "unpack": ["", "", "--unpack=true", "--unpack=false"],
+    "file": ["notes", "./src/main", "/notes", "../notes", "file-link", "src/lib/util", "note?", "${UNSET:-notes}"],
+    "files": ["package*.json", "notes src/main", "src/m* absent*", "[np]*", "notes src", "*-link", "absent*"],
+    "tree": ["src", "src/", "src/.", "src/lib", "dir-link", "dir-link/", ".", "s?c"],
+    "archive": ["site.tar", "site.tgz", "site.t*", "site.tar notes"],
+    "url": ["$URL/script", "${URL}/tool.tgz", '"$URL/tool.tgz"', f"--checksum=sha256:{_CHECKSUM} $URL/pinned"],
+    "new": ["/out/§", "/out/§/", "/out/§/deep/er", "/out/§/deep/.", "relative§/", "/out/§${MODE:+-set}/"],
+    "directory": ["/out/§/", "/out/§/deep/", "/out", "/srv", "/srv/", "/srv-link", "/srv-link/§/", ".", "./"],
+    "existing": ["/etc/motd", "/etc/motd-link", "/srv-link", "/out/asset", "."],
+    "origin": ["first", "first", "FIRST", "extra", "localhost/base"],
+    "output": ["/out", "out/", "/out/asset", "/out/a*"],
+    "marker": ["<<EOF", "<<-EOF", "<<'EOF'", '<<"EOF"', "<< EOF", "<< 'EOF'"],
+    "word": ["one", "two", "$MODE", "${MODE:-none}", "${FLAGS:+set}", "'$MODE'", '"a  $FLAGS"', "\\$MODE", "${MODE#?}"],
+    "assignment": ["MODE=dev", "MODE=prod", "FLAGS=-O2 MODE=fast", 'FLAGS="-O2 MODE=fast"', "MODE=x FLAGS=$MODE"],
+    "argument": ["MODE", "MODE=default", "FLAGS=$MODE", "FLAGS", "TARGETARCH", "TARGETSTAGE"],
+    "user": ["app", "app:staff", "1000", "12:34", "root"],
+    "workdir": ["/srv", "/srv-link", "/out/§/work", "work§", "/out/§/../§b", "/"],
+    "network": ["", "--network=none", "--network=default"],
+    "change": [
+        "rm /srv/old",
+        "rm -r /srv; mkdir /srv",
+        "chmod 604 /out/asset",
+        "chown 3:4 /out/asset",
+        "ln /out/asset /out/§",
+        "ln -s asset /out/§",
+        "mkdir -m 2775 /out/§",
+    ],
+    "bound": ["source=src", "source=notes", "src=package.json", "source=file-link", "source=dir-link", "source=."],
+    "access": ["", "", ",rw", ",ro"],
+    "target": ["/mnt", "/mnt/§", "/out/§m/deep"],
+    "identity": ["", ",uid=1000", ",uid=1000,gid=50", ",mode=0777", ",gid=50,mode=0770"],
+    "sharing": ["", ",sharing=locked", ",sharing=private", ",sharing=${UNSET:-shared}", ",id=named", ",ro"],
+    "size": ["", ",size=1m"],
+    "secret": ["id=token", "id=token,required", "id=absent", "id=token,env=TOKEN", "id=token,target=/mnt/token"],
+    "agent": ["", ",id=default,required", ",id=absent", ",target=/mnt/agent"],
+    "cover": ["", "--mount=type=cache,target=/out,mode=0777", "--mount=type=tmpfs,target=/out"],
+    "setting": [
+        'CMD ["serve", "$MODE"]',
+        "CMD serve $MODE",
+        'ENTRYPOINT ["start"]',
+        "ENTRYPOINT start now",
+        "EXPOSE 80 53/udp 7000-7002",
+        "HEALTHCHECK --interval=5s --retries=2 CMD true",
+        "HEALTHCHECK NONE",
+        "ONBUILD ENV FLAGS=triggered",
+        'SHELL ["/bin/sh", "-ec"]',
+        "STOPSIGNAL SIGQUIT",
+        "VOLUME /data",
+    ],
+}
+
+FIRST_STAGE = "FROM «image» AS first\nARG URL"
+LAST_STAGE = "FROM «parent» AS last\nARG URL"
+INSTRUCTIONS = [
+    "«verb» «chown» «chmod» «file» «new»",
+    "«verb» «chown» «chmod» «file» «existing»",
+    "«verb» «chown» «chmod» «files» «directory»",
+    "«verb» «chown» «chmod» «tree» «directory»",
+    "«verb» «chown» «chmod» «tree» «new»",
+    "«verb» --exclude=«exclude» «tree» «new»",
+    "«verb» «link» «tree» «new»",
+    "COPY «files» «new»",
+    'COPY «chown» ["two words", "«new»"]',
+    "COPY «archive» «directory»",
+    "ADD «chown» «chmod» «unpack» «archive» «directory»",
+    "ADD «archive» «directory»",
+    "ADD «chown» «chmod» «unpack» «url» «new»",
+    "ADD $URL/tool.tgz «archive» «directory»",
+    "COPY «chown» «chmod» «marker» «new»\n\ttext «word»\nEOF",
+    "COPY <<one <<two «directory»\n«word»\none\nsecond\ntwo",
+    "RUN cat «marker» >/out/§\n\ttext «word»\nEOF",
+    "RUN «marker»\necho «word» >/out/§\nEOF",
+    "RUN <<EOF\n#!/bin/sh\necho «word» >/out/§\nEOF",
+    'RUN ["sh", "-c", "{ id; pwd -P; umask; echo $HOME; } >/out/§"]',
+    "RUN «network» echo /sys/class/net/eth* >/out/§",
+    "RUN { «change»; } || true",
+    "RUN «cover» echo «word» >/out/§ || true",
+    "RUN --mount=type=bind,«bound»,target=/mnt/§«access» probe bind /mnt/§ >/out/§",
+    "RUN --mount=«bound»,target=/mnt/inner --mount=type=tmpfs,target=/mnt probe bind /mnt/inner >/out/§",
+    "RUN --mount=type=cache,target=«target»«identity»«sharing» probe cache «target» >/out/§",
+    "RUN --mount=type=tmpfs,target=«target»«size» probe tmpfs «target» >/out/§",
+    "RUN --mount=type=secret,«secret»«identity» probe secret /mnt/token >/out/§",
+    "RUN --mount=type=ssh«agent»«identity» probe ssh $SSH_AUTH_SOCK >/out/§",
+    'ENV «assignment»\nRUN echo "$MODE,$FLAGS" >/out/§',
+    'ARG «argument»\nRUN echo "$MODE,$FLAGS,$TARGETARCH,$TARGETSTAGE" >/out/§',
+    "ARG «argument»\nLABEL label§=«word»",
+    "ENV FLAGS=«word»",
+    "USER «user»",
+    "WORKDIR «workdir»",
+    "«setting»",
+    "«setting»",
+]
+# Only the last stage has these.
+STAGE_READERS = [
+    "COPY --from=«origin» «chown» «chmod» «output» «new»",
+    "COPY --from=0 /out /out/§",
+    "RUN --mount=from=«origin»,source=/out,target=«target»«access» probe bind «target» >/out/§",
+    "RUN --mount=type=cache,from=«origin»,source=/out,target=/mnt,ro probe bind /mnt >/out/§",
+]
+# The values of the build's own options. A network costs Docker more than the rest of a RUN, so most builds have none.
+OPTIONS = {
+    "argument": ["UNUSED=1", "MODE=given", "MODE=", "FLAGS=a b", "BASE=localhost/configured"],
+    "target": ["last", "last", "last", "last", "last", "first"],
+    "network": ["none", "none", "none", "default"],
+}

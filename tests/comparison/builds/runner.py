@@ -1,0 +1,78 @@
+"""Runs one sequence. After each edit, an uncached build must equal Docker's, and every cached build the uncached one."""
+
+from collections import Counter
+from copy import deepcopy
+from textwrap import indent
+
+from tests.comparison.builds.differences import find_difference
+from tests.comparison.builds.generate import SECRET_EDIT, Generator
+from tests.comparison.builds.project import Checkout, Project
+from tests.comparison.builds.results import Build, Mismatch, find_mismatches
+from tests.comparison.builds.targets import Targets
+
+_MAX_REPORTED_MISMATCHES = 6
+
+
+class SequenceRunner:
+    def __init__(self, targets: Targets, seed: int) -> None:
+        self.counts: Counter[str] = Counter()
+        self.failures: list[str] = []
+        self._targets = targets
+        self._generator = Generator(seed)
+        self._checkout = Checkout(targets.checkouts / self._generator.name)
+        self._previous: dict[str, Build] = {}
+
+    def run(self, length: int) -> None:
+        """Run all steps, even after a mismatch. An edit that breaks the build is undone."""
+        working = None
+        for number in range(1, length + 1):
+            if working is None:
+                project = self._generator.create_project()
+                edit = "create the project"
+            else:
+                project = deepcopy(working)
+                edit = self._generator.edit(project)
+            self._checkout.write(project)
+
+            uncached = self._targets.uncached.build(project, "--no-cache")
+            problems = self._compare_with_docker(project, uncached)
+            for client in self._targets.cached:
+                problems += self._compare_with_uncached(client, project, uncached, edit)
+            if problems:
+                details = "\n".join([*problems, str(project.options), project.render_dockerfile()])
+                self.failures.append(f"step {number}, {edit}:\n{indent(details, '    ')}")
+
+            self.counts["steps"] += 1
+            if uncached.succeeded:
+                self.counts["steps that gave an image"] += 1
+                working = project
+
+    def _compare_with_docker(self, project: Project, uncached: Build) -> list[str]:
+        mismatches = find_mismatches(self._targets.docker.build(project), uncached)
+        if not all(find_difference(mismatch, project) for mismatch in mismatches):
+            self.counts["Docker builds repeated without the cache"] += 1  # BuildKit has stale results of its own
+            mismatches = find_mismatches(self._targets.docker.build(project, "--no-cache"), uncached)
+
+        accepted = {find_difference(mismatch, project) for mismatch in mismatches}
+        self.counts.update(f"accepted: {difference.applies.__name__}" for difference in accepted if difference)
+        return _describe("differs from Docker", [each for each in mismatches if not find_difference(each, project)])
+
+    def _compare_with_uncached(self, client: str, project: Project, uncached: Build, edit: str) -> list[str]:
+        build = self._targets.cached[client].build(project)
+        self.counts["compared builds"] += 1
+        problems = _describe(f"{client} differs from an uncached build", find_mismatches(uncached, build))
+        if not build.succeeded:
+            return problems
+
+        previous = self._previous.get(client)
+        self._previous[client] = build
+        if previous and build.run_marker:
+            if build.run_marker == previous.run_marker:
+                self.counts[f"reused a RUN with a mount: {client}"] += 1
+            elif edit == SECRET_EDIT:
+                problems.append(f"{client} repeated a RUN, although only secrets and cache mounts have changed")
+        return problems
+
+
+def _describe(title: str, mismatches: list[Mismatch]) -> list[str]:
+    return [f"{title}: {mismatch.describe()}" for mismatch in mismatches[:_MAX_REPORTED_MISMATCHES]]
