@@ -48,14 +48,18 @@ def extract_tar(
     dest: CopyDestination,
     *,
     owners: bool = False,
+    has_root: bool = True,
     select: Callable[[tarfile.TarInfo], bool] = lambda member: True,
 ) -> None:
-    """Extract the selected members of an archive, renaming its root to the destination's name. `owners` preserves user and group IDs."""
+    """Extract the selected members of an archive, renaming its root to the destination's name. `owners` preserves user and group IDs.
+
+    Without `has_root`, the members' names do not start with a common root.
+    """
     if not os.path.isdir(dest.directory):
         raise CliError(f"directory {dest.directory} does not exist")
     try:
         with tarfile.open(fileobj=ChunkReader(chunks), mode="r|") as archive:
-            _TarExtractor(archive, dest, owners).run(select)
+            _TarExtractor(archive, dest, owners, has_root).run(select)
     except tarfile.TarError as error:
         raise CliError(f"invalid archive from the container: {error}") from None
     except OSError as error:
@@ -63,10 +67,11 @@ def extract_tar(
 
 
 class _TarExtractor:
-    def __init__(self, archive: tarfile.TarFile, dest: CopyDestination, owners: bool) -> None:
+    def __init__(self, archive: tarfile.TarFile, dest: CopyDestination, owners: bool, has_root: bool) -> None:
         self._archive = archive
         self._root = os.path.realpath(dest.directory)
         self._name = dest.name
+        self._root_components = 1 if has_root else 0
         self._preserve_owners = owners
         self._directories: list[tarfile.TarInfo] = []
         archive.extraction_filter = staticmethod(lambda member, _: member)
@@ -93,8 +98,8 @@ class _TarExtractor:
         return renamed
 
     def _destination_name(self, name: str) -> str:
-        """Replace the first path component with the destination name."""
-        parts = [part for part in name.split("/")[1:] if part not in ("", ".")]
+        """Replace the archive's root with the destination name."""
+        parts = [part for part in name.split("/")[self._root_components :] if part not in ("", ".")]
         if ".." in parts or name.startswith("/"):
             raise CliError(f"unsafe archive from the container: {name!r} is outside the destination directory")
         return "/".join([self._name, *parts] if self._name else parts)

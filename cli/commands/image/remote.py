@@ -70,13 +70,18 @@ def _repository_and_tag(image: str, *, all_tags: bool, quiet: bool) -> tuple[str
 @click.pass_obj
 def push(session: CliSession, all_tags: bool, quiet: bool, image: str) -> None:
     repository, tag = _repository_and_tag(image, all_tags=all_tags, quiet=quiet)
+    push_image(session, repository, tag, quiet=quiet)
+    if quiet:
+        print(f"{repository}:{tag}" if tag else repository)
+
+
+def push_image(session: CliSession, repository: str, tag: str, *, quiet: bool) -> None:
+    """Push one tag, or all of them if `tag` is empty."""
     path = image_path(repository, "push")
     with session.client.stream(
         "POST", path, query={"tag": tag or None}, headers=image_auth_headers(repository)
     ) as response:
         print_progress_messages(response.iter_json(), quiet=quiet)
-    if quiet:
-        print(f"{repository}:{tag}" if tag else repository)
 
 
 @click.command(

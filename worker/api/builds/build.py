@@ -54,6 +54,8 @@ from worker.engine.containers import ContainerManager
 from worker.host.events import EventBus
 from worker.images.distribution.credentials import credentials_from_headers
 from worker.images.distribution.progress import TransferProgressReporter, stream_progress
+from worker.images.job_types import ExportRootJob
+from worker.images.jobs import stream_subprocess_job
 from worker.images.store import LocalImageStore
 
 if TYPE_CHECKING:
@@ -205,21 +207,25 @@ class _BuildEndpoints:
                     # never move files out of a cached directory
                     source_dir = workspace if context.identity else context.directory
                     spec = await self._add_named_contexts(named, spec, source_dir, client, helpers, stack)
-            files = [export for export in _parse_exports(request) if export.kind != "moby"]
-            if files:  # export files instead of tagging an image
+            exports = _parse_exports(request)
+            files = [export for export in exports if export.kind != "moby"]
+            if files and len(files) == len(exports):  # export files instead of tagging an image
                 spec = msgspec.structs.replace(spec, tags=())
             quiet = http.query_bool(request, "q")
 
             intermediates = self._intermediate_containers(request, confinement)
+            image = ""
 
             async def run_and_export(progress: TransferProgressReporter) -> None:
+                nonlocal image
                 formatter = _create_formatter(request, progress, trace, intermediates, quiet=quiet)
                 async with self._tracker.track(request.query.get("buildid", "")):
                     image = await self.builder.build(
                         spec, context, formatter, client, helpers, intermediates, confinement
                     )
-                for export in files:
-                    await self.buildkit.send_files(client, trace, export, image)
+                if trace is not None:
+                    for export in files:
+                        await self.buildkit.send_files(client, trace, export, image)
                 formatter.report_result(image, spec.tags)
                 if quiet:
                     progress.put({"stream": f"{image}\n"})
@@ -227,6 +233,19 @@ class _BuildEndpoints:
             messages = await stack.enter_async_context(aclosing(stream_progress(run_and_export)))
             async for message in messages:
                 yield json_line(**message)
+            if files and trace is None:
+                async for line in await stack.enter_async_context(aclosing(self._stream_files(image))):
+                    yield line
+
+    async def _stream_files(self, image: str) -> AsyncGenerator[bytes, None]:
+        """Yield a tar of the image's files as JSON lines, for `shoal build`, which has no BuildKit session."""
+        async with (
+            self.builder.mount_image(image) as root,
+            stream_subprocess_job(ExportRootJob(do="export", root=str(root))) as (_, chunks),
+            aclosing(chunks),
+        ):
+            async for chunk in chunks:
+                yield json_line(archive=base64.b64encode(chunk).decode())
 
     def _intermediate_containers(
         self, request: web.Request, confinement: BuildConfinement | None
@@ -432,7 +451,7 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
     query = request.query
     if unknown := sorted(set(query) - _KNOWN_PARAMETERS):
         http.record_unknown_fields(request, unknown)
-    if query.get("outputs") and not _wants_buildkit_trace(request):
+    if query.get("outputs") and _is_classic(request):
         raise Unsupported("outputs require BuildKit: use docker save or docker cp to get files from the built image")
     if query.get("securityopt") not in (None, "", "null", "[]"):
         raise Unsupported("security options are not supported for builds")
