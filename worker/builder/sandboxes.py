@@ -9,6 +9,7 @@ from typing import Any
 
 from common.errors import InvalidArgument
 from common.ids import random_hex_id
+from worker.builder.confinement import ISOLATED_NETWORK
 from worker.engine.spec.networking import netns_path, sandbox_etc_mounts
 from worker.network.assembly.networks import LocalNetworkManager
 from worker.network.base import NetworkAttachmentRequest, NetworkSandbox, NetworkSandboxSpec
@@ -63,4 +64,6 @@ class BuildNetworkSandboxPool:
             extra_hosts=self._extra_hosts,
             user_namespace=self._user_namespace,
         )
+        if network in ("bridge", ISOLATED_NETWORK.name):  # any other network has the settings that its user chose
+            spec = await self._networks.build_uplink.adapt_sandbox(spec)
         return await self._networks.open_sandbox(spec)

@@ -55,7 +55,8 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     If `assigned` is set, the control plane has already allocated the addresses on cluster networks; otherwise this node requests them.
     `privileged` disables anti-spoofing on local networks, since such a container controls the host anyway. `user_namespace` owns the
     network namespace. The services of `stack` take precedence when a name is resolved. `host_listeners` are the TCP ports that a
-    container in the host network exposes.
+    container in the host network exposes. `route_mtu` limits the packets on the default routes, unless it is 0. `embedded_dns`
+    enables the embedded resolver even on the default bridge.
     """
 
     container_id: str
@@ -76,6 +77,8 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     stack: str = ""
     compose_service: str = ""  # the full name of the `shoal up` service whose task this is
     host_listeners: tuple[int, ...] = ()
+    route_mtu: int = 0
+    embedded_dns: bool = False
 
 
 class NetworkSandbox(msgspec.Struct, frozen=True, kw_only=True):

@@ -31,6 +31,7 @@ from common.protocol.wire import Peer, ServiceEndpoint
 from common.settings import DEFAULT_REGISTRY_PORT, DaemonSettings
 from worker.host.events import EventBus
 from worker.network.assembly.attachments import ClusterNetworkAttachments
+from worker.network.assembly.build_uplink import BuildUplink
 from worker.network.assembly.cluster import ClusterNetworkManager
 from worker.network.assembly.encryption_switch import EncryptionSwitch
 from worker.network.assembly.lifecycle import NetworkLifecycle
@@ -186,6 +187,7 @@ class LocalNetworkManager:
             ],
         )
         self.firewall_watcher = HostFirewallWatcher(settings, self._catalog, self._firewall, self.doctor, self._threads)
+        self.build_uplink = BuildUplink(self._catalog, etc, self._threads, self.create)
         self.task_connections = TaskConnections(self._catalog, self._records, self._threads)
         self._stack = AsyncExitStack()
         self._group: asyncio.TaskGroup | None = None

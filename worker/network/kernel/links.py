@@ -148,6 +148,15 @@ def has_address(address: str) -> bool:
         return rtnl.is_address_assigned(sock, ip_address(address))
 
 
+def uplink_mtus() -> dict[int, int]:
+    """Return the smallest MTU of the default routes, for each IP version that has one."""
+    mtus: dict[int, int] = {}
+    with NetlinkSocket() as sock:
+        for version, mtu in rtnl.default_route_mtus(sock):
+            mtus[version] = min(mtu, mtus.get(version, mtu))
+    return mtus
+
+
 def underlay_mtu(local: str, *, encrypted: bool) -> int:
     """Return the MTU of the interface that has this address.
 

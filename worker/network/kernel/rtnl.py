@@ -41,6 +41,9 @@ _NEWLINK, _DELLINK, _GETLINK, _SETLINK = 16, 17, 18, 19
 _NEWADDR, _DELADDR, _GETADDR, _NEWROUTE, _GETROUTE = 20, 21, 22, 24, 26
 _IFINFO = struct.Struct("=BxHiII")
 _UP = 1
+_RTA_OIF, _RTA_METRICS, _RTA_MULTIPATH = 4, 8, 9
+_RTAX_MTU = 2
+_RTN_UNICAST = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
 _IFLA_LINK, _IFLA_NUM_TX_QUEUES, _IFLA_NUM_RX_QUEUES = 5, 31, 32
 _IFLA_GROUP = 27
@@ -237,9 +240,11 @@ def delete_address(index: int, address: Interface) -> NetlinkMessage:
     )
 
 
-def replace_default_route(gateway: Address, index: int) -> NetlinkMessage:
+def replace_default_route(gateway: Address, index: int, *, mtu: int = 0) -> NetlinkMessage:
     family = socket.AF_INET if gateway.version == 4 else socket.AF_INET6
     body = struct.pack("=BBBBBBBBI", family, 0, 0, 0, _MAIN_TABLE, 3, 0, 1, 0)
+    if mtu:
+        body += nested_attribute(_RTA_METRICS, u32_attribute(_RTAX_MTU, mtu))
     return NetlinkMessage(
         _NEWROUTE, body + netlink_attribute(5, gateway.packed) + u32_attribute(4, index), CREATE | REPLACE
     )
@@ -350,6 +355,23 @@ def default_routes(sock: NetlinkSocket) -> Iterator[tuple[int, Address]]:
         attrs = parse_netlink_attributes(payload[12:])
         if not payload[1] and payload[4] == _MAIN_TABLE and 5 in attrs and 4 in attrs:
             yield int.from_bytes(attrs[4], "little"), ip_address(attrs[5])
+
+
+def default_route_mtus(sock: NetlinkSocket) -> Iterator[tuple[int, int]]:
+    """Yield (IP version, MTU) for the default routes of all tables. A multipath route counts with its first hop."""
+    for version, family in ((4, socket.AF_INET), (6, socket.AF_INET6)):
+        request = NetlinkMessage(_GETROUTE, struct.pack("=BBBBBBBBI", family, 0, 0, 0, 0, 0, 0, 0, 0))
+        routes = [p for p in sock.dump(request) if p[0] == family and not p[1] and p[7] == _RTN_UNICAST]
+        for payload in routes:
+            attrs = parse_netlink_attributes(payload[12:])
+            metrics = parse_netlink_attributes(attrs.get(_RTA_METRICS, b""))
+            route_mtu = int.from_bytes(metrics.get(_RTAX_MTU, b""), "little")
+            if index := attrs.get(_RTA_OIF) or attrs.get(_RTA_MULTIPATH, b"")[4:8]:
+                yield version, route_mtu or link_mtu(sock, int.from_bytes(index, "little"))
+
+
+def link_mtu(sock: NetlinkSocket, index: int) -> int:
+    return _parse_link(sock.get(NetlinkMessage(_GETLINK, _ifinfo(index)))).mtu
 
 
 def link_names(sock: NetlinkSocket) -> dict[int, str]:

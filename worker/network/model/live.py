@@ -99,6 +99,10 @@ class LiveNetwork:
         return [pool.subnet for pool in self.pools]
 
     @property
+    def has_ipv6(self) -> bool:
+        return 6 in self.pools.ip_versions()
+
+    @property
     def gateways(self) -> list[Interface]:
         return [ip_interface((pool.gateway, pool.subnet.prefixlen)) for pool in self.pools if pool.gateway]
 

@@ -38,7 +38,7 @@ class ContainerEtcFiles:
         files.write_etc_file(directory / "hosts", self._render_hosts(spec, endpoints, networks, mode))
 
     def _render_resolv_conf(self, spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
-        if any(network.embedded_dns for network in networks):
+        if spec.embedded_dns or any(network.embedded_dns for network in networks):
             resolver = files.with_embedded_dns(self.effective_resolv_conf(spec))
         elif mode == "host":
             resolver = self.effective_resolv_conf(spec)

@@ -37,7 +37,7 @@ class SandboxDns:
         )
 
     def needs_resolver(self, record: SandboxRecord) -> bool:
-        return bool(self._dns_networks(record))
+        return record.spec.embedded_dns or bool(self._dns_networks(record))
 
     def _dns_networks(self, record: SandboxRecord) -> list[LiveNetwork]:
         networks = (self.catalog.get(endpoint.network_id) for endpoint in record.endpoints)

@@ -84,7 +84,7 @@ class BridgeManager:
                 await self._tear_down(network)
 
     async def _check_ipv6_mtu(self, network: LiveNetwork) -> None:
-        if not any(subnet.version == 6 for subnet in network.subnets):
+        if not network.has_ipv6:
             return
         if network.macvlan_mode:
             _, mtu = await self._find_macvlan_parent(network)

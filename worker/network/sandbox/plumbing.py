@@ -40,10 +40,11 @@ class SandboxInterfaceSpec(msgspec.Struct, frozen=True):
 
 
 class DefaultRoute(msgspec.Struct, frozen=True):
-    """Specifies a default route by its interface in the sandbox and its gateway."""
+    """Specifies a default route by its interface in the sandbox and its gateway. An `mtu` of 0 means the interface's."""
 
     interface: str
     gateway: Address
+    mtu: int = 0
 
 
 def create_sandbox_netns(
@@ -210,11 +211,8 @@ def _configure_interface(path: Path, inside: NetlinkSocket, endpoint: NetworkEnd
 def _set_default_routes(inside: NetlinkSocket, routes: Sequence[DefaultRoute], indices: Mapping[str, int] = {}) -> None:
     """Set the default routes. `indices` holds interface indexes that need no lookup."""
     for route in routes:
-        inside.send(
-            rtnl.replace_default_route(
-                route.gateway, indices.get(route.interface) or _interface_index(inside, route.interface)
-            )
-        )
+        index = indices.get(route.interface) or _interface_index(inside, route.interface)
+        inside.send(rtnl.replace_default_route(route.gateway, index, mtu=route.mtu))
 
 
 def _interface_index(inside: NetlinkSocket, interface: str) -> int:

@@ -382,7 +382,7 @@ class NetworkSandboxes:
         for version in (4, 6):
             if endpoint := self._gateway_endpoint(record, version):
                 gateway = endpoint.gateway4 if version == 4 else endpoint.gateway6
-                routes.append(DefaultRoute(endpoint.interface, ip_address(gateway)))
+                routes.append(DefaultRoute(endpoint.interface, ip_address(gateway), record.spec.route_mtu))
         return routes
 
     def _forward_targets(self, record: SandboxRecord) -> ForwardTargets:
