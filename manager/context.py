@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from common.auth import caller
 from common.net.store_api import RAFT_LOCATION, StoreLocation
+from manager.stacks.volumes.shared_volumes import check_no_second_data_store_starts
 from manager.state.access import audit
 from manager.state.access.commit_inputs import record_unapproved_changes
 from manager.state.scoped_view import view_for_caller
@@ -68,6 +69,7 @@ class Context:
             changes, result = build(view)
             authorize_changes(view, changes, caller.current_caller())
             check_operations_undisturbed(view, changes)
+            check_no_second_data_store_starts(view, changes)
             changes = with_preview_records(view, changes)
             results[:] = [result]
             return record_unapproved_changes(view, changes, caller.current_caller())

@@ -83,6 +83,7 @@ from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.services import VolumeMismatch
 from manager.stacks.variables.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variables.variable_scope import record_shared_scope
+from manager.stacks.volumes.shared_volumes import check_no_second_data_store_starts
 from manager.state.access import audit
 from manager.state.scoped_view import view_for_caller
 from manager.state.volumes.volumes import find_volume_placement
@@ -311,6 +312,7 @@ class StacksApi(Endpoints):
                 raise _StaleVolumeReports
             planned = with_side_effects(view, planned)
             if dry_run:
+                check_no_second_data_store_starts(view, planned.changes)
                 return (), add_capacity_errors_to_plan(view, planned)
             changes = [*planned.changes]
             if deployment:

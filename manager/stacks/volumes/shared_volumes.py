@@ -1,7 +1,8 @@
 """Checks the volumes that a deploy shares with other stacks.
 
 Sharing is allowed, as in Docker Compose, and gets a warning. The exception is a second instance of a data store on the first one's
-files, which is what deploying a project under another name does to a volume with a fixed `name`.
+files, which is what deploying a project under another name does to a volume with a fixed `name`. It is refused unless a
+user has stopped the first one, and from then on only one of them can be started at a time.
 """
 
 from __future__ import annotations
@@ -13,19 +14,21 @@ from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
-from common.model import Node, Service, ServiceSpec
+from common.model import Node, Service, ServiceSpec, Task
 from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.specs.bind_mounts import mount_host_path, normalize_host_path, paths_overlap
 from common.specs.volume_placement import has_volume_affinity, is_global, is_shared_storage
 from manager.scheduling.scheduler.filters import node_satisfies_placement
+from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployRejected
 from manager.state.lookup import redact_if_hidden, stack_name_of
 from manager.state.services.software import is_data_store
+from manager.state.tasks.slots import is_task_stopped
 from manager.state.volumes.group_locations import find_task_nodes
 from manager.state.volumes.slot_pins import without_shared_paths
 from manager.state.volumes.volumes import pinned_volume_sources
-from manager.store.base import StoreView
+from manager.store.base import Change, StoreView
 from manager.store.indices import TEMPLATE_KEY
 
 _PER_SERVICE_TEMPLATE = re.compile(r"\{\{[^}]*\.(Service\.|Task\.(ID|Name)\b)")
@@ -51,15 +54,38 @@ def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, 
 
 def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
     """Raise DeployRejected if a new data store would write the files of another stack's service of the same name."""
-    if errors := [*_find_second_data_stores(view, stack, services)]:
+    new = {key: spec for key, spec in services.items() if _is_new(view, spec)}
+    if errors := [*_find_second_data_stores(view, stack, new)]:
         raise DeployRejected(errors)
+
+
+def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]) -> None:
+    """Apply the same rule to the stopped services that a transaction starts."""
+    started = [*_find_started_services(view, changes)]
+    if not started:
+        return
+
+    planned = view_after_changes(view, changes)
+    for service in started:
+        key = compose_service_key(service.spec.name, service.spec.labels)
+        if errors := [*_find_second_data_stores(planned, stack_name_of(service), {key: service.spec})]:
+            raise DeployRejected(errors)
+
+
+def _find_started_services(view: StoreView, changes: Sequence[Change]) -> Iterator[Service]:
+    for change in changes:
+        after = change.object
+        if isinstance(after, Service) and not after.stopped:
+            before = view.get(Service, after.id)
+            if before is not None and before.stopped:
+                yield after
 
 
 def _find_second_data_stores(
     view: StoreView, stack: str, services: Mapping[str, ServiceSpec]
 ) -> Iterator[ComposeError]:
     for key, spec in services.items():
-        if not _is_new_data_store(view, spec):
+        if not (runtime_policy(spec.labels).is_deployed_with_project and is_data_store(spec)):
             continue
         for mount in _mounts(spec):
             if other := _find_namesake_writer(view, stack, key, spec, mount):
@@ -75,11 +101,15 @@ def _find_second_data_stores(
                 )
 
 
-def _is_new_data_store(view: StoreView, spec: ServiceSpec) -> bool:
-    if not runtime_policy(spec.labels).is_deployed_with_project:
+def _is_new(view: StoreView, spec: ServiceSpec) -> bool:
+    return all(service.pending_delete for service in view.find(Service, "name", spec.name.lower()))
+
+
+def _stays_stopped(view: StoreView, service: Service) -> bool:
+    """Return whether the service has finished stopping, and only a user can start it again."""
+    if not service.stopped or service.resumes_after_restore or service.import_node:
         return False
-    is_new = all(service.pending_delete for service in view.find(Service, "name", spec.name.lower()))
-    return is_new and is_data_store(spec)
+    return all(is_task_stopped(view, task) for task in view.find(Task, "service", service.id))
 
 
 def _find_namesake_writer(view: StoreView, stack: str, key: str, spec: ServiceSpec, mount: Mount) -> Service | None:
@@ -87,6 +117,8 @@ def _find_namesake_writer(view: StoreView, stack: str, key: str, spec: ServiceSp
         return None
     for other, other_mount in _find_foreign_mounts(view, stack, mount):
         if other_mount.read_only or compose_service_key(other.spec.name, other.spec.labels) != key:
+            continue
+        if _stays_stopped(view, other):
             continue
         has_same_files = paths_overlap(_subpath(mount), [_subpath(other_mount)])
         if has_same_files and _is_same_copy(view, spec, mount, other, other_mount):
