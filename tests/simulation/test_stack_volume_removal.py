@@ -74,6 +74,9 @@ def test_removed_stack_loses_only_declared_volumes_that_nothing_else_could_own()
     _, steps = plan_stack_removal(cluster.view, "shop", volumes=True, declared_volumes=[*declared, "shop_missing"])
     assert [step.name for step in steps] == ["shop_cache"]
 
+    _, steps = plan_stack_removal(cluster.view, "shop_test", volumes=True, declared_volumes=["shop_test_data"])
+    assert [step.name for step in steps] == ["shop_test_data"]
+
 
 def test_files_select_a_volume_that_the_last_deploy_did_not_declare() -> None:
     cluster = Simulation()

@@ -17,7 +17,7 @@ from manager.stacks.volumes.volume_removal import (
     find_attached_slots,
     find_deployed_volumes,
     find_remaining_references,
-    is_sole_owner,
+    is_named_after_stack,
 )
 from manager.state.lookup import node_name, summarize_names
 from manager.state.references import describe_holder
@@ -51,7 +51,7 @@ def describe_kept_service_volumes(
 
 def _find_former_volumes(view: StoreView, stack: str) -> Iterator[str]:
     for name in view.sizes(Node, "volume"):
-        if name.startswith(f"{stack}_") and is_sole_owner(view, stack, name):
+        if name.startswith(f"{stack}_") and is_named_after_stack(view, stack, name):
             yield name
 
 

@@ -53,13 +53,17 @@ def find_deployed_volumes(view: StoreView, stack: str) -> set[str]:
 def find_leftover_volumes(view: StoreView, stack: str, declared: Collection[str]) -> set[str]:
     """Return the declared volumes that exist under the stack's name, even if its current revision lacks them or it was removed."""
     names = _resolve_sources(view, declared)
-    return {name for name in names if is_sole_owner(view, stack, name) and not view.find(Volume, "name", name)}
+    return {name for name in names if is_named_after_stack(view, stack, name) and not view.find(Volume, "name", name)}
 
 
-def is_sole_owner(view: StoreView, stack: str, volume: str) -> bool:
-    """Return whether the volume is named after this stack alone, among those with data on its nodes. The nodes check its label."""
+def is_named_after_stack(view: StoreView, stack: str, volume: str) -> bool:
+    """Return whether this stack has the longest matching name, among those with data on the volume's nodes.
+
+    The nodes check the volume's label before they delete it, but a request drops its replicas regardless.
+    """
     stacks = {name for node in view.find(Node, "volume", volume) for name in node.description.volume_stacks}
-    return {name for name in stacks if volume.startswith(f"{name}_")} == {stack}
+    matches = (name for name in stacks if volume.startswith(f"{name}_"))
+    return max(matches, key=len, default="") == stack
 
 
 def find_remaining_references(view: StoreView, volume: str, stack: str, kept: Collection[str]) -> list[Reference]:
