@@ -49,6 +49,9 @@ OVERRIDE_FILE_NAMES = tuple(
     f"{name}.override.{end}" for name in ("compose", "docker-compose") for end in ("yml", "yaml")
 )
 COMPOSE_FILE_NAMES = (*BASE_FILE_NAMES, *OVERRIDE_FILE_NAMES)
+# The settings that decide which services and volumes a command covers.
+_SELECTION_PATHS = r"name|include|volumes|services\..+\.(profiles|extends|depends_on|links|volumes|volumes_from)"
+_IMAGE_PATHS = r"services\..+\.image"
 
 
 class ComposeProjectOptions(NamedTuple):
@@ -122,6 +125,14 @@ class ProjectLoader:
         self._reader = ProjectFileReader()
         self._name = options.name
         self._stored = StoredVariables()
+        self._needed_paths: re.Pattern[str] | None = None
+
+    def for_selection(self, *, with_images: bool = False) -> ProjectLoader:
+        """Return a loader that requires only the variables that select services and volumes. Do not deploy its project."""
+        paths = f"{_SELECTION_PATHS}|{_IMAGE_PATHS}" if with_images else _SELECTION_PATHS
+        loader = copy(self)
+        loader._needed_paths = re.compile(rf"({paths})($|[.\[])")
+        return loader
 
     def with_stored(self, stored: StoredVariables) -> ProjectLoader:
         """Return a loader that also uses the stack's stored variables. They cannot change the stack's name."""
@@ -198,7 +209,7 @@ class ProjectLoader:
             compose = apply_scale_overrides(compose, options.scales)
             ignore_orphans = as_bool(compose.env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
             only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
-            if compose.preview_group:
+            if compose.preview_group and not self._needed_paths:
                 from common.composefile.preview_variables import check_preview_variables  # other stacks start faster
 
                 check_preview_variables(compose)
@@ -248,6 +259,7 @@ class ProjectLoader:
             directory=self._options.directory,
             name=self._name,
             reader=self._reader,
+            needed_paths=self._needed_paths,
         )
 
     def _read_variables(

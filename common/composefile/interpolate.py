@@ -39,17 +39,17 @@ def interpolate(
     *,
     strict: bool = False,
     defers_required: bool = False,
+    needed_paths: re.Pattern[str] | None = None,
     on_unset: UnsetCallback = ignore_unset_variable,
     budget: ComposeExpansionBudget | None = None,
 ) -> Any:
     """Return `value` with variables replaced in all of its strings. Raises ComposeError.
 
     With `strict`, a stray dollar sign is an error, as in `docker stack`. With `defers_required`, an unset ${NAME:?} is passed to
-    `on_unset` instead of being an error.
+    `on_unset` instead of being an error. With `needed_paths`, it is empty in the settings whose paths do not match.
     """
-    return _Interpolator(env, strict, defers_required, on_unset, budget or ComposeExpansionBudget()).substitute(
-        value, path
-    )
+    budget = budget or ComposeExpansionBudget()
+    return _Interpolator(env, strict, defers_required, needed_paths, on_unset, budget).substitute(value, path)
 
 
 def referenced_variables(value: Any) -> set[str]:
@@ -122,6 +122,7 @@ class _Interpolator(NamedTuple):
     env: Mapping[str, str]
     strict: bool
     defers_required: bool
+    needed_paths: re.Pattern[str] | None
     on_unset: UnsetCallback
     budget: ComposeExpansionBudget
 
@@ -173,6 +174,8 @@ class _Interpolator(NamedTuple):
             return self._expand(rest, path, depth + 1) if is_set else ""
         if is_set:
             return self.budget.add_substitution(value or "", path)
+        if operator.endswith("?") and self.needed_paths and not self.needed_paths.match(path):
+            return ""
         if operator.endswith("?") and value is None and self.defers_required:
             return self._lookup(name, path)
         fallback = self._expand(rest, path, depth + 1)

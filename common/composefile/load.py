@@ -189,11 +189,13 @@ def load_compose(
     directory: str = "",
     name: str = "",
     reader: ProjectFileReader | None = None,
+    needed_paths: re.Pattern[str] | None = None,
 ) -> MergedComposeFiles:
     """Read and merge the files; later ones take precedence. Raises InvalidArgument.
 
     With `compose_mode`, follow `docker compose` where it differs from `docker stack deploy`, and take the project name from
-    `name`, COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory.
+    `name`, COMPOSE_PROJECT_NAME, a file or the directory. `directory` overrides the project directory. See interpolate() for
+    `needed_paths`.
     """
     project_variables = ProjectVariables()
     if isinstance(env, ProjectVariables):
@@ -204,6 +206,7 @@ def load_compose(
     referenced: list[YamlDocument] = []  # included and extended files; lower priority for error locations
     unset: list[UnsetVariable] = []
     budget = ComposeExpansionBudget()
+    defers_required = bool(project_variables.stored.preview_group) and not needed_paths  # see preview_variables.py
     loaded: dict[tuple[str, int], tuple[Mapping[str, str], list[dict[str, Any]]]] = {}  # holds env to keep its id valid
 
     def interpolate_document(file: YamlDocument, env: Mapping[str, str]) -> dict[str, Any]:
@@ -215,7 +218,8 @@ def load_compose(
                 file.content,
                 env,
                 strict=not compose_mode,
-                defers_required=bool(project_variables.stored.preview_group),  # see preview_variables.py
+                defers_required=defers_required,
+                needed_paths=needed_paths,
                 on_unset=lambda name, path: unset.append(UnsetVariable(name, path, file.location(path))),
                 budget=budget,
             )

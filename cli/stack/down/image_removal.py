@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import image_api_path
-from cli.compose.find import ComposeProjectOptions
+from cli.compose.find import ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.checkout.shared_images import built_image_name
-from cli.stack.checkout.variables import load_stack_project
+from cli.stack.checkout.variables import with_stored_variables
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.names import STACK_LABEL
 from common.text.image_reference import parse_reference
@@ -24,7 +24,7 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
     """
     from cli.stack.build.images import gets_compose_tags, target_image_name  # a plain `down` needs no build client
 
-    project = load_stack_project(client, options)
+    project = with_stored_variables(client, ProjectLoader(options)).for_selection(with_images=True).load()
     node = DeployTargetNode(client)
     tags = {
         name: target_image_name(node, project, name) if service.get("build") else str(service["image"])

@@ -22,7 +22,7 @@ def read_volume_scope(
     """Return the scope for the services `names`, or for all enabled ones. It is None without files. Raises CliError."""
     if not loader.has_files:
         return None
-    loader = with_stored_variables(client, loader)
+    loader = with_stored_variables(client, loader).for_selection()
     try:
         project = loader.load()
         defined = _find_defined_keys(project, names)

@@ -19,7 +19,8 @@ services:
 volumes: {rows: {}, socket: {}, dumps: {}, reports: {}, unused: {}}
 """,
     "test.yaml": "{name: shop, services: {web: {image: app, volumes: ['socket:/s']}}, volumes: {socket: {}}}",
-    "invalid.yaml": "{name: shop, services: {db: {image: '${MISSING:?}'}}}",
+    "invalid.yaml": "{name: shop, services: {db: {image: db, volumes: ['${MISSING:?}:/rows']}}}",
+    "secrets.yaml": "services: {db: {environment: {PASSWORD: '${MISSING:?}'}, env_file: [missing.env]}}",
 }
 
 
@@ -49,6 +50,7 @@ def requests(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> set[str]:
         ("down -v -f test.yaml", "web", "shop_rows shop_socket`"),
         ("compose -f test.yaml down -v --remove-orphans", "socket web", "shop_rows`"),
         ("down -v -f test.yaml web tool", "web", "shop_reports`"),
+        ("down -v -f compose.yaml -f secrets.yaml", "rows socket db web", ""),
         ("down -v db", "rows db", "volume rm --cluster shop_socket`"),
         ("down -v tool", "reports tool", "service shop_db needs it"),
         ("compose rm -fsv", "db web", ""),
@@ -85,3 +87,8 @@ def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
     monkeypatch.setattr(unscoped_teardown, "find_volume_stack", lambda client, name: creators[name])
     assert "volume rm --cluster shop_dumps shop_reports shop_socket" in laptop.shoal("down -v")
     assert requests == {"shop_rows"}
+
+
+def test_missing_env_file_option_stops_the_removal(laptop: Checkout, requests: set[str]) -> None:
+    assert "missing.env" in laptop.shoal("down -v --env-file missing.env", code=1)
+    assert laptop.service("db")
