@@ -8,8 +8,11 @@ only a user deletes its data. A task that starts next to its predecessor (start-
 the same *series*. A series is attached or detached as a whole. While attached, it keeps its first volume, its newest two, and those
 back to the last good task's. Detaching dissolves the series, so that none of its volumes is trimmed later.
 
+**`volume prune`** keeps attached volumes. Without -a, it also keeps the data that a rollback or a returning service would get back.
+
 **`down -v` with files** sends a `VolumeScope`. It deletes the named volumes that the files' enabled services mount, unless a service
-that Compose would leave mounts them too. It also deletes, like `rm -v`, the anonymous volumes that are attached to the current slots
+that Compose would leave mounts them too. One of an inactive profile does not count once it has exited, and one of another project
+counts even with --remove-orphans. It also deletes, like `rm -v`, the anonymous volumes that are attached to the current slots
 of the enabled services, on each slot's latest node. Orphans keep theirs even with --remove-orphans.
 If the files fail to load, so does the command.
 
@@ -42,6 +45,7 @@ class VolumeScope(NamedTuple):
     inactive_services: Sequence[str] = ()
     volumes: Sequence[str] = ()  # those that these services mount, except external ones
     removes_orphans: bool = False
+    other_services: Sequence[str] = ()  # those of another project
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -49,6 +53,7 @@ class VolumeScope(NamedTuple):
             "InactiveServices": [*self.inactive_services],
             "Volumes": [*self.volumes],
             "RemovesOrphans": self.removes_orphans,
+            "OtherServices": [*self.other_services],
         }
 
 
@@ -60,6 +65,7 @@ class NamedVolume(NamedTuple):
     is_external: bool = False
     is_project_path: bool = False
     is_needed: bool = False  # by a service or another stack that stays
+    exited_services: Sequence[str] = ()
 
 
 class SlotVolume(NamedTuple):
@@ -78,11 +84,15 @@ def deletes_named_volume(volume: NamedVolume, scope: VolumeScope | None) -> bool
     if scope is None:
         return True
     is_selected = any(matches_mount_source(source, volume.name) for source in scope.volumes)
-    return is_selected and all(_is_removed_by_compose(service, scope) for service in volume.services)
+    return is_selected and not any(_protects_volume(service, volume, scope) for service in volume.services)
 
 
-def _is_removed_by_compose(service: str, scope: VolumeScope) -> bool:
-    return service in scope.services or (scope.removes_orphans and service not in scope.inactive_services)
+def _protects_volume(service: str, volume: NamedVolume, scope: VolumeScope) -> bool:
+    if service in scope.services:
+        return False
+    if service in scope.inactive_services:
+        return service not in volume.exited_services
+    return service in scope.other_services or not scope.removes_orphans
 
 
 def deletes_attached_volumes(service: str, scope: VolumeScope | None) -> bool:
@@ -138,6 +148,11 @@ def is_deleted_with_container(volume: SlotVolume, *, is_empty: bool) -> bool:
 def is_kept_for_service(volume: SlotVolume) -> bool:
     """Return whether `volume prune` keeps the volume while its service exists."""
     return bool(volume.slot)
+
+
+def can_return_to_service(*, is_superseded: bool, is_empty: bool) -> bool:
+    """Return whether `volume prune` without -a keeps an unused volume that a service can still inherit."""
+    return not is_superseded and not is_empty
 
 
 def is_deleted_with_import(import_id: str, service_id: str, reverted: ComposeImport) -> bool:

@@ -160,6 +160,10 @@ class ProjectLoader:
         return loader
 
     @property
+    def has_profiles(self) -> bool:
+        return bool(self._options.profiles)
+
+    @property
     def has_files(self) -> bool:
         """Whether files define the project for a removal. As in Compose, -p without -f ignores the working directory."""
         return bool(self._options.files) or not self._options.name

@@ -11,7 +11,7 @@ from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
 from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
-from cli.names.services import Service, service_stack_name
+from cli.names.services import Service, is_one_off, service_stack_name
 from cli.service.health import (
     ServiceHealth,
     fetch_service_health,
@@ -21,7 +21,6 @@ from cli.service.progress import LIVE_STATES, current_tasks
 from cli.show.status_area import StatusLines
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name
-from common.one_off import ONE_OFF_LABEL
 from common.reasons import UNHEALTHY_REASONS, Reason
 
 if TYPE_CHECKING:
@@ -74,8 +73,8 @@ def request_start(client: DaemonClient, services: list[Service], *, run_skipped:
 
 
 def start_services_and_wait(client: DaemonClient, services: Iterable[Service], timeout: int = 0) -> None:
-    services = _without_one_offs(services)
-    wait_until_started(client, request_start(client, services, run_skipped=len(services) == 1), timeout)
+    if services := _without_one_offs(services):
+        wait_until_started(client, request_start(client, services, run_skipped=len(services) == 1), timeout)
 
 
 def wait_until_started(client: DaemonClient, services: list[Service], timeout: int = 0) -> None:
@@ -159,7 +158,7 @@ def restart_services_in_order(
 
 def _without_one_offs(services: Iterable[Service]) -> list[Service]:
     """Omit the jobs of `shoal compose run`, whose commands must not run twice."""
-    return [service for service in services if ONE_OFF_LABEL not in (service["Spec"].get("Labels") or {})]
+    return [service for service in services if not is_one_off(service)]
 
 
 def _with_restart_dependents(client: DaemonClient, services: Iterable[Service]) -> list[Service]:

@@ -16,6 +16,7 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import cluster_service_name, compose_service_key, derived_service_names
+from common.one_off import ONE_OFF_LABEL
 from common.reasons import ErrorCode
 
 Service = dict[str, Any]
@@ -77,6 +78,10 @@ def find_service_or_stack(client: DaemonClient, name: str, error: ApiError) -> S
 
 def service_stack_name(service: Service) -> str:
     return str((service["Spec"].get("Labels") or {}).get(STACK_LABEL, ""))
+
+
+def is_one_off(service: Service) -> bool:
+    return ONE_OFF_LABEL in (service["Spec"].get("Labels") or {})
 
 
 def has_tty(service: Service) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import click
 
@@ -22,6 +23,9 @@ from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.options import project_options_from
 from cli.stack.previews import fetch_variables_for_deploy
 from common.compose.names import STACK_LABEL
+
+if TYPE_CHECKING:
+    from cli.stack.service_selection import ServiceSelector
 
 
 def current_project_name(session: CliSession) -> str:
@@ -69,6 +73,27 @@ def find_project_services(
     With `skip_undeployed`, a service is allowed to be missing if the compose file defines it.
     """
     return select_stack_services(session, project_options_from(session, {}), names, skip_undeployed=skip_undeployed)
+
+
+def find_services_to_start(session: CliSession, names: Sequence[str]) -> list[Service]:
+    if names:
+        return find_project_services(session, names)
+    return create_selector(session).select_to_start()
+
+
+def find_services_to_stop(session: CliSession, names: Sequence[str]) -> list[Service]:
+    if names:
+        return find_project_services(session, names, skip_undeployed=True)
+    return create_selector(session).select_to_stop()
+
+
+def create_selector(session: CliSession, loader: ProjectLoader | None = None) -> ServiceSelector:
+    from cli.stack.service_selection import ServiceSelector  # commands that only read start faster
+
+    loader = loader or ProjectLoader(project_options_from(session, {}))
+    stack = loader.find_name(exit_code=1)
+    services = select_stack_services(session, ComposeProjectOptions(name=stack), (), skip_undeployed=True)
+    return ServiceSelector(session.client, stack, loader, services)
 
 
 def select_stack_services(

@@ -11,6 +11,7 @@ import re
 from collections.abc import Mapping
 
 from common.compose.names import STACK_LABEL
+from common.one_off import ONE_OFF_LABEL
 
 CONTAINER_NUMBER_LABEL = "com.docker.compose.container-number"
 SERVICE_KEY_LABEL = "com.docker.compose.service"  # on a service whose name does not show its key
@@ -49,6 +50,12 @@ def compose_service_key(name: str, labels: Mapping[str, str]) -> str:
     if key and cluster_service_name(stack, key) == name:
         return key
     return name.removeprefix(f"{stack}_")
+
+
+def project_service_key(name: str, labels: Mapping[str, str]) -> str:
+    """Like `compose_service_key`, but for a one-off job, return the key of the service that it was derived from."""
+    key = compose_service_key(name, labels)
+    return labels.get(SERVICE_KEY_LABEL, key) if ONE_OFF_LABEL in labels else key
 
 
 def display_service_name(name: str, labels: Mapping[str, str]) -> str:

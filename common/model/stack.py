@@ -122,6 +122,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `keep_networks`: leave existing networks unchanged even if their settings differ.
     - `legacy_services`: the services as earlier releases normalized the same files, used to detect unchanged files.
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
+    - `other_services`: those of another project (common/service_selection.py). They stay unless this one takes their place.
+    - `always_enabled`: the services without profiles, if the command names services.
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes. On a development node, the requested services are replaced.
     - `volumes`: this stack's volumes on the node that received the request.
@@ -183,6 +185,8 @@ class Deployment(Spec, frozen=True, kw_only=True):
     checked_revisions: list[str] = []
     build_files: dict[str, str] = {}
     local_networks: list[str] | None = None
+    other_services: list[str] = []
+    always_enabled: list[str] = []
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):
@@ -316,6 +320,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `directories`: the project directory from which `shoal up` last deployed each service, by compose key.
     - `project_ids`: the `Deployment.project_id` of each of those directories.
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
+    - `enabled_services`: see manager/stacks/services/enabled_services.py. Versions before 0.7.0 do not record them.
     - `unapproved_user`: see manager/state/access/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
@@ -339,6 +344,7 @@ class Stack(Object, frozen=True, kw_only=True):
     unapproved_user: str = ""
     reported_notes: dict[str, list[str]] = {}
     is_new_follow: bool = False
+    enabled_services: list[str] | None = None
 
     @property
     def current_revision(self) -> Revision:

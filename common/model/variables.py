@@ -7,7 +7,7 @@ from datetime import datetime
 import msgspec
 
 from common.model.base import EPOCH, Object, Spec
-from common.model.stack import StackSpec
+from common.model.stack import RemovedService, StackSpec
 
 
 class VariableExpression(Spec, frozen=True, kw_only=True):
@@ -73,6 +73,12 @@ class StackVariables(Object, frozen=True, kw_only=True):
     sealed_sources: bytes = b""  # see manager/stacks/checkouts/former_sources.py
     unset_at_removal: list[str] = []  # the variables that the stack referred to, but had no value for, at `shoal down`
     empty_files: list[str] = []  # the env files that were imported without variables, which a checkout can lack
+    removed_services: list[RemovedService] = []  # see manager/stacks/services/removed_services.py
+
+    @property
+    def is_empty(self) -> bool:
+        has_records = self.sealed_sources or self.removed_services or self.unapproved_user
+        return not (self.variables or self.empty_files or has_records)
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):

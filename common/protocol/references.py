@@ -21,11 +21,15 @@ class ImageNeed(StrEnum):
 
 
 class PruneCandidate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Names a volume or an image. `service_id` and `spec_version` are set only for anonymous volumes."""
+    """Names a volume or an image. `service_id` and `spec_version` are set only for anonymous volumes.
+
+    With `stack`, such a volume is also referenced if a removed service of that stack would get it back.
+    """
 
     name: str
     service_id: str = ""
     spec_version: int = 0
+    stack: str = ""
 
 
 class ReferenceQuery(msgspec.Struct, frozen=True, kw_only=True):

@@ -108,6 +108,8 @@ class StackSummaryJson(StackOriginsJson, total=False):
     Services: int
     Revision: int
     RevisionID: str
+    EnabledServices: list[str] | None
+    ExitedServices: list[str]  # only with exited=1
     By: str
     At: Timestamp
     Source: SourceJson | None

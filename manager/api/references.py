@@ -20,6 +20,7 @@ from manager.state.images.image_needs import classify_image_need
 from manager.state.lookup import find_object
 from manager.state.references import STORED_RESOURCE_TYPES, find_references, is_tag_needed
 from manager.state.removal.preview_objects import is_image_name_kept
+from manager.state.volumes.removed_services import can_removed_service_inherit
 from manager.state.volumes.slot_volumes import find_volume_heir
 from manager.store.base import StoreView
 from manager.store.resource_keys import TEMPLATED_VOLUME_KEY, ResourceKind, unpinned_tag_key
@@ -105,5 +106,5 @@ def _is_referenced(view: StoreView, query: ReferenceQuery, candidate: PruneCandi
     # No spec names an anonymous volume. It belongs to its service until `up -V` replaces it.
     service = find_volume_heir(view, candidate.service_id)
     if service is None or service.pending_delete:
-        return False
+        return can_removed_service_inherit(view, candidate.stack, candidate.service_id, candidate.spec_version)
     return can_inherit(service, candidate.service_id, candidate.spec_version)

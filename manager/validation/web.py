@@ -71,6 +71,13 @@ def check_web_routes_unclaimed(view: StoreView, spec: ServiceSpec, old: ServiceS
                 raise InvalidArgument(f"route {address} is already in use by {owner}: {advice}", ("service", other.id))
 
 
+def have_conflicting_routes(first: ServiceSpec, second: ServiceSpec) -> bool:
+    """Return whether both services claim an address that they cannot share."""
+    ours = _claimed_addresses(first)
+    theirs = _claimed_addresses(second)
+    return any(ours[each] == _EXCLUSIVE or ours[each] != theirs[each] for each in ours.keys() & theirs.keys())
+
+
 def _claimed_addresses(spec: ServiceSpec) -> dict[str, str]:
     """Map each claimed address to a sharing key. Services with equal keys can share an address, except for `_EXCLUSIVE`."""
     routes = explicit_web_routes(spec)

@@ -11,12 +11,13 @@ from aiohttp import web
 from common import limits
 from common.api import http
 from common.api.filters import QueryFilters
+from common.compose.names import STACK_LABEL
 from common.errors import NotFound, Unavailable, Unsupported
 from common.model.base import EngineSpec
 from common.project_paths import stack_of_project_volume
 from common.protocol.references import PruneCandidate, ReferenceQuery
-from common.volume_retention import is_kept_for_service
-from worker.agent.volumes.anonymous_volumes import VERSION_LABEL
+from common.volume_retention import can_return_to_service, is_kept_for_service
+from worker.agent.volumes.anonymous_volumes import SLOT_LABEL, SUPERSEDED_LABEL, VERSION_LABEL
 from worker.agent.volumes.slot_volume_retention import read_slot_volume
 from worker.api.access.preview_access import PreviewAccess
 from worker.host.events import EventBus
@@ -109,7 +110,9 @@ class _VolumeEndpoints:
         return http.empty_response()
 
     async def prune(self, request: web.Request) -> web.Response:
-        """Remove anonymous volumes that no container or service references. The filter all=true includes named volumes."""
+        """Remove anonymous volumes that no container or service references. The filter all=true includes named volumes,
+        and those that a service can get back.
+        """
         filters = QueryFilters.parse(request.query.get("filters"), _PRUNE_FILTERS)
         prune_all = filters.bool_value("all")
         selected = [
@@ -119,11 +122,13 @@ class _VolumeEndpoints:
         ]
         try:
             unused = await self._find_unused(selected)
+            kept = set() if prune_all else await self._find_returning(unused)
         except Unavailable as error:
             raise Unavailable(
                 f"no volume was pruned, because no manager could confirm which volumes services use ({error.message}): "
                 "try again later, or delete volumes by name with `shoal volume rm`"
             ) from None
+        unused -= kept
         removed, space = [], 0
         for info in selected:
             if info.name in unused and not self._volumes.containers_using(info.name):
@@ -131,7 +136,29 @@ class _VolumeEndpoints:
                 removed.append(info.name)
                 space += max((info.usage_data or {}).get("Size", 0), 0)
         self._events.publish("volume", "prune", "", {"reclaimed": str(space)})
-        return http.json_response({"VolumesDeleted": removed, "SpaceReclaimed": space})
+        report = {"VolumesDeleted": removed, "SpaceReclaimed": space}
+        if kept:
+            report["VolumesKept"] = sorted(kept)
+        return http.json_response(report)
+
+    async def _find_returning(self, unused: set[str]) -> set[str]:
+        """Return the anonymous volumes that a rollback or a returning service would mount again. Raises Unavailable."""
+        candidates = []
+        for info in self._volumes.list():
+            labels = info.labels or {}
+            if info.name not in unused or SLOT_LABEL not in labels or not labels.get(VERSION_LABEL, "").isdecimal():
+                continue
+            if can_return_to_service(
+                is_superseded=SUPERSEDED_LABEL in labels, is_empty=self._volumes.is_empty(info.name)
+            ):
+                candidate = PruneCandidate(
+                    name=info.name,
+                    service_id=labels[SLOT_LABEL].partition(".")[0],
+                    spec_version=int(labels[VERSION_LABEL]),
+                    stack=labels.get(STACK_LABEL, ""),
+                )
+                candidates.append(candidate)
+        return await fetch_referenced_names(self._manager, ReferenceQuery(kind="volume", candidates=candidates))
 
     async def _find_unused(self, volumes: Sequence[VolumeInfo]) -> set[str]:
         """Return the names of the volumes that no container and no service references. Raises Unavailable without a manager."""

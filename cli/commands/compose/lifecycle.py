@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from cli.api.client import DaemonClient
@@ -24,7 +26,13 @@ from cli.stack.build.flags import BuildFlags
 from cli.stack.build.prepare import plan_images
 from cli.stack.commit.commit import CommitOptions
 from cli.stack.commit.plan import print_plan_notes
-from cli.stack.current import announce_remote_project, current_project_name, find_project_services
+from cli.stack.current import (
+    announce_remote_project,
+    create_selector,
+    current_project_name,
+    find_project_services,
+    find_services_to_stop,
+)
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.down.teardown import remove_services
 from cli.stack.down.volume_scope import read_volume_scope
@@ -32,7 +40,7 @@ from cli.stack.load import load_and_announce_project
 from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
 from cli.stack.pipeline import Deploy
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
-from common.compose.names import STACK_LABEL
+from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
 
 _services_argument = names_argument("SERVICE", required=False)
 
@@ -88,18 +96,25 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
     """Named volumes are kept. `shoal up` deploys the services again."""
     announce_remote_project(session)
     stack = current_project_name(session)
-    services = find_project_services(session, names, skip_undeployed=True)
-    if not stop:
-        stopped = _find_stopped_service_ids(session.client, stack)
-        services = [service for service in services if service["ID"] in stopped]
+    loader = ProjectLoader(project_options_from(session, {}))
+    removable = None if stop else _find_stopped_service_ids(session.client, stack)
+    if names:
+        named = find_project_services(session, names, skip_undeployed=True)
+        services = [service for service in named if removable is None or service["ID"] in removable]
+        selected = None
+    else:
+        selector = create_selector(session, loader)
+        services = selector.select_to_stop(removable)
+        selected = selector.list_selected_keys()
     if not services:
         echo("No stopped services to remove", err=True)
         return
 
     confirm(force, f"This removes {', '.join(map(compose_service_name, services))} from stack {stack}.")
-    loader = ProjectLoader(project_options_from(session, {}))
     volume_scope = read_volume_scope(session.client, loader, names) if volumes else None
-    remove_services(session.client, stack, services, anonymous_volumes=volumes, volume_scope=volume_scope)
+    remove_services(
+        session.client, stack, services, anonymous_volumes=volumes, volume_scope=volume_scope, selected=selected
+    )
 
 
 def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
@@ -114,17 +129,17 @@ def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose kill -s HUP web"])
 @click.option("-s", "--signal", help="Signal to send (default SIGKILL)")
-@click.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: all deployed services are included")
+@click.option("--remove-orphans", is_flag=True, help="Accepted for compatibility: orphans are always included")
 @_services_argument
 @click.pass_obj
 def kill(session: CliSession, /, signal: str | None, names: tuple[str, ...], **_: object) -> None:
     """After SIGKILL, the services stay stopped until `start` or `up`."""
     announce_remote_project(session)
     if signal is not None and signal.upper().removeprefix("SIG") not in ("KILL", "9"):
-        for container in list_project_containers(session, names):
+        for container in _list_own_containers(session, names):
             session.client.post(object_path("containers", container["Id"], "kill"), signal=signal)
         return
-    stop_services_and_wait(session.client, find_project_services(session, names, skip_undeployed=True), 0)
+    stop_services_and_wait(session.client, find_services_to_stop(session, names), 0)
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")
@@ -141,9 +156,17 @@ def unpause(session: CliSession, names: tuple[str, ...]) -> None:
     _apply_to_containers(session, names, "paused", "unpause")
 
 
+def _list_own_containers(session: CliSession, names: tuple[str, ...]) -> list[dict[str, Any]]:
+    """Omit the containers of another project in the same stack."""
+    if names:
+        return list_project_containers(session, names)
+    ids = {service["ID"] for service in find_services_to_stop(session, ())}
+    return [each for each in list_project_containers(session, ()) if each["Labels"].get(SERVICE_ID_LABEL) in ids]
+
+
 def _apply_to_containers(session: CliSession, names: tuple[str, ...], state: str, action: str) -> None:
     announce_remote_project(session)
-    for container in list_project_containers(session, names):
+    for container in _list_own_containers(session, names):
         if container["State"] == state:
             session.client.post(object_path("containers", container["Id"], action))
 

@@ -20,7 +20,13 @@ from cli.names.dependencies import find_dependencies
 from cli.names.services import Service, ServiceOrStackMatch, has_tty
 from cli.session import CliSession
 from cli.show.logs import stream_logs
-from cli.stack.current import announce_remote_project, current_project_name, find_project_services
+from cli.stack.current import (
+    announce_remote_project,
+    current_project_name,
+    find_project_services,
+    find_services_to_start,
+    find_services_to_stop,
+)
 from cli.stack.options import project_options_from
 from cli.stack.replicas import find_replica_tasks
 from cli.stack.undeployed_files import warn_about_undeployed_files
@@ -73,7 +79,7 @@ def _print_replica_logs(
 @click.pass_obj
 def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
     announce_remote_project(session)
-    stop_services_and_wait(session.client, find_project_services(session, names, skip_undeployed=True), timeout)
+    stop_services_and_wait(session.client, find_services_to_stop(session, names), timeout)
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")
@@ -90,7 +96,8 @@ def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> No
 def start(session: CliSession, wait_timeout: int, names: tuple[str, ...]) -> None:
     """Also starts their stopped dependencies. Migrations and optional dependencies are included only on a development node."""
     announce_remote_project(session)
-    if not (services := find_project_services(session, names)):
+    services = find_services_to_start(session, names)
+    if not services and not find_project_services(session):
         raise CliError(f"stack {current_project_name(session)} has no services to start: run `shoal up` to deploy it")
     if names:
         _start_dependencies(session, services)
@@ -118,6 +125,6 @@ def _start_dependencies(session: CliSession, services: list[Service]) -> None:
 @click.pass_obj
 def restart(session: CliSession, no_deps: bool, timeout: int | None, names: tuple[str, ...]) -> None:
     announce_remote_project(session)
-    services = find_project_services(session, names)
-    restart_services_in_order(session.client, services, timeout, None, dependents=not no_deps)
+    services = find_services_to_start(session, names)
+    restart_services_in_order(session.client, services, timeout, None, dependents=bool(names) and not no_deps)
     warn_about_undeployed_files(session.client, project_options_from(session, {}), services)

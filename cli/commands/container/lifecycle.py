@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
-from cli.compose.find import ComposeProjectOptions
+from cli.compose.find import ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import stop_timeout_option
@@ -23,6 +23,9 @@ from cli.show.objects import for_each_name, remove_each
 from cli.stack.arguments import project_targets_argument, targets_argument
 from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.undeployed_files import warn_about_undeployed_files
+
+if TYPE_CHECKING:
+    from cli.stack.service_selection import ServiceSelector
 
 _signal_option = click.option("-s", "--signal", help="Signal to send, instead of the container's stop signal")
 
@@ -44,14 +47,24 @@ def _for_each_target(
     )
 
 
-def apply_to_current_project(session: CliSession, action: Callable[[list[Service]], Any]) -> None:
-    """Apply `action` to the services of the project in the current directory, and print its name."""
-    from cli.stack.current import match_current_project
+def apply_to_current_project(session: CliSession, action: Callable[[ServiceSelector], Any]) -> None:
+    """Apply `action` to the project in the current directory, and print its name."""
+    from cli.stack.current import create_selector, match_current_project
 
     match = match_current_project(session, "CONTAINER|SERVICE|STACK")
     announce_remote_target(session, "Stack", match.stack)
-    action(match.services)
+    action(create_selector(session))
     print(match.stack)
+
+
+def select_matched_to_start(client: DaemonClient, match: ServiceOrStackMatch) -> list[Service]:
+    """Return the named service, or those that the named stack starts with the profiles of its last deploy."""
+    if not match.stack:
+        return match.services
+    from cli.stack.service_selection import ServiceSelector
+
+    loader = ProjectLoader(ComposeProjectOptions(name=match.stack))
+    return ServiceSelector(client, match.stack, loader, match.services).select_to_start()
 
 
 @click.command(
@@ -84,7 +97,7 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
             echo(hint, err=True)
 
     if not names:
-        apply_to_current_project(session, stop_services)
+        apply_to_current_project(session, lambda selector: stop_services(selector.select_to_stop()))
     announce_remote_target(session, "Target", *names)
     _for_each_target(client, names, stop_container, stop_services)
 
@@ -108,19 +121,20 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
     """
     client = session.client
 
-    def restart_services(services: list[Service]) -> None:
-        restart_services_in_order(client, services, timeout, signal)
+    def restart_services(services: list[Service], *, dependents: bool = False) -> None:
+        restart_services_in_order(client, services, timeout, signal, dependents=dependents)
         warn_about_undeployed_files(client, ComposeProjectOptions(), services)
 
+    def restart_match(match: ServiceOrStackMatch) -> None:
+        restart_services(select_matched_to_start(client, match), dependents=not match.stack)
+
+    def restart_container(name: str) -> None:
+        client.post(object_path("containers", name, "restart"), t=timeout, signal=signal)
+
     if not names:
-        apply_to_current_project(session, restart_services)
+        apply_to_current_project(session, lambda selector: restart_services(selector.select_to_start()))
     announce_remote_target(session, "Target", *names)
-    _for_each_target(
-        client,
-        names,
-        lambda n: client.post(object_path("containers", n, "restart"), t=timeout, signal=signal),
-        restart_services,
-    )
+    for_each_name(names, lambda name: run_on_container_or_services(client, name, restart_container, restart_match))
 
 
 @click.command(

@@ -7,7 +7,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, SilentExit
 from cli.api.urls import object_path
-from cli.commands.container.lifecycle import apply_to_current_project
+from cli.commands.container.lifecycle import apply_to_current_project, select_matched_to_start
 from cli.flags.command import ShoalCommand
 from cli.names.actions import start_services_and_wait
 from cli.names.containers import run_on_container_or_services
@@ -37,7 +37,9 @@ def start(session: CliSession, attach: bool, detach_keys: str, interactive: bool
     if not names:
         if attach or interactive:
             raise click.UsageError("--attach and --interactive require the name of a container")
-        apply_to_current_project(session, lambda services: start_services_and_wait(session.client, services))
+        apply_to_current_project(
+            session, lambda selector: start_services_and_wait(session.client, selector.select_to_start())
+        )
     announce_remote_target(session, "Target", *names)
     if not (attach or interactive):
         for_each_name(names, lambda n: _start_by_name(session.client, n))
@@ -58,7 +60,7 @@ def _start_by_name(client: DaemonClient, name: str) -> None:
     """Start a container, service or stack. Tasks cannot be restarted, so an exited task's name starts its service."""
 
     def start_services(match: ServiceOrStackMatch) -> None:
-        start_services_and_wait(client, match.services)
+        start_services_and_wait(client, select_matched_to_start(client, match))
 
     try:
         run_on_container_or_services(client, name, lambda n: start_container(client, n), start_services)

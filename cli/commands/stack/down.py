@@ -18,12 +18,13 @@ from cli.show.prompt import is_interactive
 from cli.stack.checkout.variables import with_stored_variables
 from cli.stack.confirm.announce import announce_target
 from cli.stack.confirm.target import can_ask_about_target, confirm_origin, confirm_remote_target
-from cli.stack.current import select_stack_services
+from cli.stack.current import create_selector, select_stack_services
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.down.image_removal import list_project_images, remove_project_images
 from cli.stack.down.teardown import remove_stack, remove_with_dependents
 from cli.stack.down.volume_scope import read_volume_scope
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
+from common.compose.service_names import cluster_service_name
 from common.composefile.pre_start import pre_start_job_names
 from common.errors import ShoalError
 
@@ -60,7 +61,7 @@ def down(
     """Removes the stack's services, and its networks, secrets and configs once nothing else uses them.
 
     Succeeds if the stack does not exist. If you name services, they and their dependents are removed, and with -v the volumes that
-    only the named services use. On a development node, services that are not in the compose file stay.
+    only the named services use. Services from unrelated compose files stay, and on a development node so do all orphans.
 
     On a terminal, asks first if the node is remote and not for development, unless you pass --yes, --context or -H, or set
     SHOAL_HOST. -v asks before it deletes a remote cluster's volumes, unless you pass --yes.
@@ -82,6 +83,7 @@ def down(
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
     _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
     volume_scope = read_volume_scope(session.client, loader, names, remove_orphans=remove_orphans) if volumes else None
+    selector = create_selector(session, loader)
 
     if names:
         if selected := select_stack_services(session, options, names, skip_undeployed=True):
@@ -93,11 +95,15 @@ def down(
                 volume_scope=volume_scope,
                 timeout=timeout,
                 prompt=prompt,
+                enabled=selector.list_selected_keys(),
             )
         else:
             echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return
 
+    others = selector.selection.other_project if files else frozenset()
+    if volume_scope:
+        volume_scope = volume_scope._replace(other_services=[cluster_service_name(name, key) for key in sorted(others)])
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
         remove_stack(
@@ -109,6 +115,8 @@ def down(
             prompt=prompt,
             volume_scope=volume_scope,
             project_services=_list_project_services(session, loader, files, remove_orphans=remove_orphans),
+            selected=selector.list_selected_keys(remove_orphans=remove_orphans),
+            other_services=() if remove_orphans else others,
         )
     except ApiError as error:
         if error.status != 404:

@@ -39,6 +39,7 @@ from cli.stack.commit.plan import format_deploy_plan, format_variable_sources, p
 from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.prefetch import prefetch_deploy_state
+from cli.stack.deployed.stack import DeployedStack
 from cli.stack.down.teardown import remove_stack
 from cli.stack.load import load_and_announce_project, open_server_env
 from cli.stack.options import (
@@ -374,13 +375,23 @@ def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> Non
 def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOptions, logs: StackLogs | None) -> None:
     project = deployed.project
     if options.rm:
-        remove_stack(client, project.name, scope=_removal_scope(project))
+        _remove_project(client, project)
     elif options.follows_logs and (services := find_services_to_stop(client, deployed.plan, deployed.attachment)):
         stop_interrupted_services(client, services)
         if logs:
             logs.print_rest()
     else:
         echo(f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True)
+
+
+def _remove_project(client: DaemonClient, project: ComposeProject) -> None:
+    remove_stack(
+        client,
+        project.name,
+        scope=_removal_scope(project),
+        selected=[*project.compose["services"]],
+        other_services=DeployedStack(DeployTargetNode(client), project).other_services,
+    )
 
 
 def _removal_scope(project: ComposeProject) -> dict[str, str]:

@@ -10,6 +10,7 @@ from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
 from cli.commands.image.prune import print_kept_images
 from cli.commands.image.rm import print_removed_images
+from cli.commands.volume.manage import print_kept_volumes
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
@@ -39,6 +40,7 @@ def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], 
         reclaimed += report.get("SpaceReclaimed") or 0
         _print_removed(title, report)
         print_kept_images(report)
+        print_kept_volumes(report)
     if everything and not filters and is_development_node(session.client.get("/info")):
         _prune_registry(session)
     print(f"Total reclaimed space: {format_size(reclaimed)}")

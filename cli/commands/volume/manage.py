@@ -229,7 +229,13 @@ def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], 
     report = session.client.post("/volumes/prune", filters=filters)
     if report.get("VolumesDeleted"):
         print("Deleted Volumes:", *report["VolumesDeleted"], "", sep="\n")
+    print_kept_volumes(report)
     print(f"Total reclaimed space: {format_size(report.get('SpaceReclaimed') or 0)}")
+
+
+def print_kept_volumes(report: dict[str, Any]) -> None:
+    for name in report.get("VolumesKept") or ():
+        echo(f"Kept volume {name} for a rollback or a returning service: `shoal volume rm` deletes it", err=True)
 
 
 def _raw_cluster_volume(volume: ClusterVolumeJson) -> dict[str, object]:

@@ -22,14 +22,22 @@ _ID_LENGTH = 16
 
 def find_project_id(project: ComposeProject) -> str:
     """Return an ID that the same compose files have in all clones of a repository, or "" outside of one."""
-    directory = Path(project.compose.directory).resolve()
-    root = find_work_tree(directory)
-    if root is None or project.is_followed:
+    location = None if project.is_followed else locate_in_repository(project.compose.directory)
+    if location is None:
         return ""
-    remote = query_git(root, "config", "--get", "remote.origin.url") or str(root)
     files = [*map(project.files.relative_name, project.compose.paths)]
-    description = ascii((normalize_remote(remote), directory.relative_to(root).as_posix(), files))
+    description = ascii((*location, files))
     return hashlib.sha256(description.encode()).hexdigest()[:_ID_LENGTH]
+
+
+def locate_in_repository(directory: str) -> tuple[str, str] | None:
+    """Return the repository and the directory's path in it, which are the same in all clones."""
+    resolved = Path(directory).resolve()
+    root = find_work_tree(resolved)
+    if root is None:
+        return None
+    remote = query_git(root, "config", "--get", "remote.origin.url") or str(root)
+    return normalize_remote(remote), resolved.relative_to(root).as_posix()
 
 
 def normalize_remote(remote: str) -> str:

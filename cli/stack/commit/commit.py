@@ -10,7 +10,8 @@ from cli.compose.diagnostics import EXIT_INVALID_COMPOSE
 from cli.names.actions import request_start
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
-from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment
+from cli.stack.commit.plan import describe_removed_services
+from cli.stack.commit.request import DeploymentBody, build_deployment, send_deployment, with_notes
 from cli.stack.deployed.deployed_images import Image
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
@@ -73,7 +74,9 @@ class DeploymentSender:
         if self._stack.sent_project:
             plan = self._send_without_start(body) if self._options.no_start else self._send(body)
         self._start_kept_services(plan)
-        return plan
+        if self._options.body:
+            return plan  # `stack deploy` prints each step
+        return with_notes(plan, describe_removed_services(plan))
 
     def _send_without_start(self, body: DeploymentBody) -> Plan:
         body = {**body, "NoStart": True}

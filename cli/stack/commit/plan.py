@@ -89,6 +89,12 @@ def _format_value(text: str) -> str:
     return (escaped if len(escaped) <= _MAX_VALUE_LENGTH else f"{escaped[:_MAX_VALUE_LENGTH]}…") or "none"
 
 
+def describe_removed_services(plan: Plan) -> list[str]:
+    removed = (step for step in plan["Steps"] if step["Kind"] == "service" and step["Action"] == "remove")
+    names = ", ".join(sorted(step["Name"].removeprefix(f"{plan['Name']}_") for step in removed))
+    return [f"removing services that are not in the compose files: {names}"] if names else []
+
+
 def print_plan_notes(plan: Plan) -> None:
     """Print the managers' notes about the compose file to stderr."""
     for note in plan.get("Notes") or ():

@@ -71,6 +71,10 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
         "Origin": describe_origin(project),
         "Templates": with_sources(checkout, sections, templates),
     }
+    if project.options.services:
+        origin["AlwaysEnabled"] = [key for key, each in project.compose["services"].items() if not each.get("profiles")]
+    if stack.other_services:
+        origin["OtherServices"] = sorted(stack.other_services)
     if project.remove_orphans:
         origin["RemoveOrphans"] = True
     only = [*(stack.sent_project or project).only]

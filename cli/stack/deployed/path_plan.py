@@ -37,8 +37,8 @@ class PathPlanner:
         self._client = node.client
         self._project = project
 
-    def plan(self) -> ProjectPathPlan:
-        """Raises CliError."""
+    def plan(self, other_services: frozenset[str] = frozenset()) -> ProjectPathPlan:
+        """`other_services` keep their mounts, like those of an inactive profile. Raises CliError."""
         project = self._project
         deployed = self._node.deployed_paths(project.name)
         if deployed.outdated_manager:
@@ -48,11 +48,13 @@ class PathPlanner:
             )
 
         with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
+            sections = normalize_project(project.compose)
+            paths = find_project_paths(project.compose)
             plan = plan_project_paths(
                 project.name,
-                normalize_project(project.compose),
+                sections,
                 project.only,
-                find_project_paths(project.compose),
+                paths._replace(inactive_services=paths.inactive_services | other_services),
                 deployed,
                 self._node.registry,
                 self._check,

@@ -9,12 +9,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from cli.api.errors import ApiError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject
-from cli.names.services import Service, compose_service_name
+from cli.names.services import Service, compose_service_name, is_one_off
 from cli.stack.checkout.origin import is_from_other_directory
 from cli.stack.deployed.node import DeployTargetNode
+from cli.stack.deployed.service_files import describe_project, describe_service_files, list_recorded_services
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import display_service_name
 from common.composefile.normalize import LocalNode
+from common.service_selection import select_services
 from common.specs.database_ports import DatabasePort, find_database_ports
 
 if TYPE_CHECKING:
@@ -83,6 +85,25 @@ class DeployedStack:
         services: list[Service] = self._node.client.get("/services", filters={"label": [label]})
         return services
 
+    @cached_property
+    def other_services(self) -> frozenset[str]:
+        """The keys of another project's services, which the deploy leaves alone."""
+        project = describe_project(self._project)
+        recorded = list_recorded_services(self.recorded_objects)
+        if self._project.remove_orphans or recorded <= project.enabled | project.inactive:
+            return frozenset()
+
+        lasting = (service for service in self.services if not is_one_off(service))
+        keys = recorded.union(map(compose_service_name, lasting))
+        deployed = describe_service_files(
+            keys,
+            self.recorded_objects,
+            self.summary,
+            self._project.files.directory,
+            is_followed=self._project.is_followed,
+        )
+        return select_services(project, deployed).other_project
+
     @property
     def published_database_ports(self) -> list[DatabasePort]:
         ports = []
@@ -140,7 +161,7 @@ class DeployedStack:
             return None
         from cli.stack.deployed.path_plan import PathPlanner  # importing it is slow
 
-        return PathPlanner(self._node, project).plan()
+        return PathPlanner(self._node, project).plan(self.other_services)
 
     def list_path_volumes(self, stack: str) -> Collection[str]:
         """Return the project paths that have a volume in this stack or in another one."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
@@ -41,14 +41,21 @@ def remove_stack(
     prompt: bool = False,
     volume_scope: VolumeScope | None = None,
     project_services: Sequence[str] | None = None,
+    selected: Sequence[str] | None = None,
+    other_services: Collection[str] = (),
 ) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist.
 
     `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
     With `prompt`, the user has to confirm the deletion of the volumes. A development node keeps what is not in `project_services`.
+    The `other_services` stay, and those that are not `selected` can return to their anonymous volumes.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
+    if selected is not None:
+        body["SelectedServices"] = [*selected]
+    if other_services:
+        body["OtherServices"] = sorted(other_services)
     if project_services is not None:
         body["ProjectServices"] = [*project_services]
     if volume_scope is not None and (project_services is not None or not listed):
@@ -67,6 +74,7 @@ def remove_services(
     anonymous_volumes: bool = False,
     volume_scope: VolumeScope | None = None,
     dependents: Sequence[Service] = (),
+    selected: Sequence[str] | None = None,
     timeout: int | None = None,
     prompt: bool = False,
 ) -> None:
@@ -78,6 +86,8 @@ def remove_services(
         "AnonymousVolumes": anonymous_volumes,
         "Timeout": timeout,
     }
+    if selected is not None:
+        body["SelectedServices"] = [*selected]
     _remove_within_scope(client, stack, body, [*services, *dependents], volume_scope, prompt=prompt)
 
 
@@ -162,6 +172,7 @@ def remove_with_dependents(
     volume_scope: VolumeScope | None,
     timeout: int | None,
     prompt: bool,
+    enabled: Sequence[str] | None,
 ) -> None:
     """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
@@ -175,6 +186,7 @@ def remove_with_dependents(
         anonymous_volumes=volumes,
         volume_scope=volume_scope,
         dependents=dependents,
+        selected=None if enabled is None else sorted({*enabled, *map(compose_service_name, services)}),
         timeout=timeout,
         prompt=prompt,
     )

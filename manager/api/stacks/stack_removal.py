@@ -11,12 +11,13 @@ from msgspec.structs import asdict
 
 from common.api import http
 from common.auth import caller
-from common.compose.service_names import cluster_service_name
+from common.compose.service_names import cluster_service_name, compose_service_key
 from common.errors import InvalidArgument
 from common.ids import random_object_id
 from common.model import Service
 from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
+from common.service_selection import describe_other_project, describe_unselected
 from common.volume_retention import VolumeScope
 from manager.api.base import Endpoints
 from manager.stacks.checkouts.former_sources import record_stack_removal
@@ -33,7 +34,10 @@ from manager.stacks.removal.teardown import (
     remove_immediately,
     remove_in_order,
 )
+from manager.stacks.removal.unselected_services import with_unselected_services
 from manager.stacks.services.orphans import describe_kept_orphans, find_kept_orphans
+from manager.stacks.services.other_project import find_other_services
+from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.variables.variable_scope import record_variable_scope
 from manager.stacks.volumes.kept_volumes import (
     describe_kept_anonymous_volumes,
@@ -57,6 +61,7 @@ class VolumeScopeRequest(EngineSpec, frozen=True, kw_only=True):
     inactive_services: list[str] = []
     volumes: list[str] = []
     removes_orphans: bool = False
+    other_services: list[str] = []
 
 
 class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
@@ -68,6 +73,8 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     - `declared_volumes`: the full names of the compose file's own volumes, which count if their services are already removed.
     - `project_services`: the compose file's service keys. Other services stay if their runtime policy keeps orphans.
     - `volume_scope`: limits the removal of volumes to what Compose deletes for the client's files.
+    - `other_services`: the compose keys of another project's services, which stay.
+    - `selected_services`: the compose keys that the command selects. Others get their anonymous volumes back if they return.
     """
 
     services: list[str] | None = None
@@ -79,6 +86,8 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     declared_volumes: list[str] = []
     project_services: list[str] | None = None
     volume_scope: VolumeScopeRequest | None = None
+    other_services: list[str] = []
+    selected_services: list[str] | None = None
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
     @property
@@ -147,7 +156,18 @@ class StackRemovalApi(Endpoints):
             )
         else:
             records = record_variable_scope(view, stack, self._context.vault)
+        removed = _step_names(response["Steps"], "service")
+        records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(stack, body))]
         return [*changes, *records], response
+
+
+def _list_selected_names(stack: str, body: StackRemovalRequest) -> set[str] | None:
+    """Return the services that start with new anonymous volumes after this removal, or None for all."""
+    listed = None if body.services is None else {*body.services, *body.dependents}
+    if body.selected_services is None:
+        return listed
+    selected = {cluster_service_name(stack, key) for key in body.selected_services}
+    return selected if listed is None else selected & listed
 
 
 def _require_stack_access(request: web.Request) -> str:
@@ -190,13 +210,16 @@ def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, re
     orphans = []
     if body.project_services is not None:
         orphans = find_kept_orphans(view, stack, [*body.project_services, *foreign])
-    kept = [*foreign, *orphans]
+    others = find_other_services(view, stack, set(body.other_services)).keys() - {*foreign, *orphans}
+    kept = [*foreign, *orphans, *others]
+    forgets_all = bool(kept) and not body.other_services  # another project can still roll back
 
     changes, steps = plan_stack_removal(
         view,
         stack,
         volumes=body.volumes,
         keep=kept,
+        forget=None if forgets_all else _list_selected_names(stack, body),
         declared_volumes=body.declared_volumes,
         scope=body.scope,
         remove=remove,
@@ -209,11 +232,22 @@ def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, re
     notes = [describe_foreign_services(stack, foreign)] if foreign else []
     if orphans:
         notes.append(describe_kept_orphans(orphans))
+    if others:
+        notes.append(describe_other_project(others))
+    notes += _describe_unselected_services(view, stack, body, kept)
     if body.directory:
         notes += describe_removed_foreign_services(view, stack, body.directory, kept)
     if body.volumes:
         notes += describe_kept_stack_volumes(view, stack, _step_names(steps, "volume"), kept_names, body.scope)
     return changes, {"Steps": steps, "Notes": notes}
+
+
+def _describe_unselected_services(view: StoreView, stack: str, body: StackRemovalRequest, kept: list[str]) -> list[str]:
+    if body.selected_services is None:
+        return []
+    specs = (service.spec for service in stack_services_by_id(view, stack).values())
+    keys = {compose_service_key(spec.name, spec.labels) for spec in specs}.difference(body.selected_services, kept)
+    return [describe_unselected(keys)] if keys else []
 
 
 def _step_names(steps: Sequence[DeployPlanStep], kind: str) -> set[str]:

@@ -80,6 +80,7 @@ from manager.stacks.rollbacks.rollback_variables import RollbackVariables
 from manager.stacks.services.moved_tags import UnconfirmedTags
 from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.orphans import keep_orphaned_services
+from manager.stacks.services.rerun import list_exited_services
 from manager.stacks.services.services import VolumeMismatch
 from manager.stacks.variables.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variables.variable_scope import record_shared_scope
@@ -144,7 +145,10 @@ class StacksApi(Endpoints):
                 **_stack_json(stack, name, services),
                 **origins,
                 "RevisionID": identify_revision(stack),
+                "EnabledServices": stack.enabled_services if stack else None,
             }
+            if http.query_bool(request, "exited"):
+                summary["ExitedServices"] = list_exited_services(view, name)
             return http.json_response(summary)
         with_projects = http.query_bool(request, "projects", default=True)
         serving = describe_serving(view, stack) if stack else []

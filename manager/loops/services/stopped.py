@@ -34,10 +34,14 @@ def stop_slot(view: StoreView, service: Service, tasks: list[Task]) -> Iterator[
         is_assigned = task.status.state.order >= TaskState.ASSIGNED.order
         yield shut_down_task(task, reason) if is_assigned else remove_task(task, reason)
 
-    if not live and tasks and tasks[-1].spec_version != _DISREGARDED and is_slot_finished(service, tasks):
+    if not live and tasks and not is_disregarded(tasks[-1]) and is_slot_finished(service, tasks):
         yield PutObject(disregard_finished_task(view, tasks[-1]))
 
 
 def disregard_finished_task(view: StoreView, task: Task) -> Task:
     """Return the task with an invalid spec version, so that its slot no longer counts as finished."""
     return replace(task, spec=task_spec(view, task), spec_version=_DISREGARDED)
+
+
+def is_disregarded(task: Task) -> bool:
+    return task.spec_version == _DISREGARDED

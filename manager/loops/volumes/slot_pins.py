@@ -6,9 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from common.model import Cluster, Node, Service, SlotPin, Stack, Task
+from common.model import Cluster, Node, Service, SlotPin, Stack, StackVariables, Task
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
+from manager.state.volumes.removed_services import find_removed_services
 from manager.state.volumes.slot_pins import (
     current_slot_pin,
     find_path_pins,
@@ -29,7 +30,7 @@ class SlotPinLoop:
 
     name = "pins"
     serial = False
-    kinds = (Service, Stack, Node, Cluster, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
+    kinds = (Service, Stack, StackVariables, Node, Cluster, TaskEvent.LIFECYCLE, TaskEvent.PROGRESS)
 
     def __init__(self) -> None:
         self._service_ids: set[str] = set()  # of the pinnable services, so that other tasks cost no key
@@ -40,7 +41,7 @@ class SlotPinLoop:
                 return (f"slot:{task.service_id}.{task.slot}",)
             case Service() as service:
                 return self._track_service(service, change)
-            case Stack():
+            case Stack() | StackVariables():
                 forgotten = _removed_service_names(change.before) - _removed_service_names(change.after)
                 return [f"removed:{name}" for name in sorted(forgotten)]
             case Node(id=id):
@@ -140,7 +141,7 @@ def _delete_obsolete_pins(view: StoreView, service_name: str) -> Iterator[Change
     for pin in view.find(SlotPin, "service", service_name):
         if pin.local_paths or pin.has_ports:
             continue
-        can_return = any(service_name in _removed_service_names(each) for each in view.find(Stack, "name", pin.stack))
+        can_return = service_name in find_removed_services(view, pin.stack)
         if not pin.has_read_only_data and not can_return:
             yield DeleteObject(pin)
         elif pin.volume_paths:
@@ -148,7 +149,7 @@ def _delete_obsolete_pins(view: StoreView, service_name: str) -> Iterator[Change
 
 
 def _removed_service_names(stack: object) -> set[str]:
-    return {record.name for record in stack.removed_services} if isinstance(stack, Stack) else set()
+    return {record.name for record in stack.removed_services} if isinstance(stack, Stack | StackVariables) else set()
 
 
 def _has_progressed(before: Task | None, after: Task | None) -> bool:

@@ -59,7 +59,7 @@ def record_stack_removal(
         sources = {owner: source for owner, source in sources.items() if _keeps_data(name, owner, scope)}
     record = find_variables_record(view, name)
     if record is None:
-        if not sources or not _can_create_record(view, name):
+        if not sources or not can_create_record(view, name):
             return []
         record = create_variables_record(view, name)
 
@@ -70,7 +70,7 @@ def record_stack_removal(
         scope=find_scope_to_record(view, record, vault),
         unset_at_removal=_list_unset_variables(view, record, vault),
     )
-    if not (sources or record.variables or record.empty_files or record.unapproved_user):
+    if updated.is_empty:
         return [DeleteObject(updated)]
     return [] if updated == record else [PutObject(updated)]
 
@@ -89,7 +89,7 @@ def _keeps_data(stack: str, owner: str, scope: VolumeScope | None) -> bool:
     return section == "services" and not deletes_attached_volumes(cluster_service_name(stack, key), scope)
 
 
-def _can_create_record(view: StoreView, name: str) -> bool:
+def can_create_record(view: StoreView, name: str) -> bool:
     """Neither an older manager nor a name that differs only in case is allowed to fail the removal."""
     return not find_outdated_manager(view, STACK_VARIABLES) and not view.find(StackVariables, "name", name)
 

@@ -47,10 +47,12 @@ from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.plans.volumes import plan_new_volumes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
+from manager.stacks.services.enabled_services import record_enabled_services
 from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.services.maintenance import carry_over_maintenance
 from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
+from manager.stacks.services.other_project import keep_other_project
 from manager.stacks.services.removed_services import record_removed_services
 from manager.stacks.services.renames import with_rename_fallbacks
 from manager.stacks.services.services import DesiredService, MissingReference, plan_service
@@ -105,8 +107,10 @@ def plan_deploy(
     A rollback passes its target as `restored`. With `keeps_release`, project files stay as they are, and skipped migrations stay skipped.
     The services in `live_specs` get those specs instead of the project's (manager/stacks/deploys/live_specs.py).
     """
+    requested = prepared.deployment
     prepared = keep_legacy_service_specs(view, prepared)
     prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
+    prepared = keep_other_project(view, prepared)
     if prepared.deployment.only and not prepared.translated.errors:
         prepared = select_services(view, prepared)
     if find_group_of_stack(view, prepared.name) and not (restored or live_specs):
@@ -154,6 +158,8 @@ def plan_deploy(
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
+    is_from_files = requested.origin is not None and not (restored or keeps_release)
+    revised = record_enabled_services(before, revised, requested, is_from_files=is_from_files)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 

@@ -37,6 +37,7 @@ from manager.stacks.volumes.volume_removal import (
 )
 from manager.state.references import STORED_RESOURCE_TYPES, find_references
 from manager.state.services.stop_order import mark_stopped_in_order
+from manager.state.volumes.removed_services import find_removed_services
 from manager.state.volumes.volumes import mounted_volume_names
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
@@ -59,6 +60,7 @@ def plan_stack_removal(
     *,
     volumes: bool = False,
     keep: Collection[str] = (),
+    forget: Collection[str] | None = None,
     declared_volumes: Collection[str] = (),
     scope: VolumeScope | None = None,
     remove: RemoveServices = remove_immediately,
@@ -68,7 +70,7 @@ def plan_stack_removal(
 
     `volumes` also removes its volumes within `scope`. `keep` lists the compose keys of services that stay, together with the stack's
     record and everything that they need. `declared_volumes` are those of the client's compose file, for services that are
-    already removed.
+    already removed. `forget` names the removed services that will not return to their anonymous volumes, by default all.
     """
     kept = {cluster_service_name(name, key) for key in keep}
     selected = [service for service in view.find(Service, "stack", name) if service.spec.name not in kept]
@@ -88,7 +90,7 @@ def plan_stack_removal(
             steps.append(DeployPlanStep(kind="volume", name=volume, action="remove"))
         changes += _remove_anonymous_volumes(view, name, services, kept, scope, ids)
     if kept:
-        return [*changes, *forget_removed_services(view, name)], steps
+        return [*changes, *forget_removed_services(view, name, forget)], steps
 
     if volumes:
         changes += _release_pins(view, name, scope)
@@ -97,12 +99,13 @@ def plan_stack_removal(
         file_changes = [*keep_former_files(view, name, describe_deployed_paths(view, name))]
     changes += file_changes
 
+    forgets_service = any(forget is None or service in forget for service in find_removed_services(view, name))
     stack = find_stack(view, name)
     if stack is not None:
         changes.append(DeleteObject(stack))
         changes += record_former_mounts(view, name, stack.current_revision.project)
         changes = with_path_histories(view, name, {}, changes)
-    elif not (steps or file_changes or (volumes and _has_former_sources(view, name))):
+    elif not (steps or file_changes or forgets_service or (volumes and _has_former_sources(view, name))):
         raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
     return changes, steps
 

@@ -206,7 +206,7 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
         return []
     check_stored_variables(variables.values)
     record = find_stack_variables(view, stack) or create_variables_record(view, stack)
-    if not (variables.values or variables.empty_files or record.sealed_sources):
+    if not (variables.values or variables.empty_files or record.sealed_sources or record.removed_services):
         return [DeleteObject(record)]
 
     old = stored._replace(values=with_plain_keys(stored.values))

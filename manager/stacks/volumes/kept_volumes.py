@@ -94,9 +94,10 @@ def describe_kept_anonymous_volumes(
         nodes.add(node_name(node))
 
     if mounts:
+        filters = f"--filter label=com.docker.volume.anonymous --filter label={STACK_LABEL}={stack}"
         yield (
             f"keeping anonymous volumes ({summarize_names(sorted(mounts))}): to delete the unused ones, "
-            f"run `shoal volume prune --filter label={STACK_LABEL}={stack}` on {summarize_names(sorted(nodes))}"
+            f"run `shoal volume prune -a {filters}` on {summarize_names(sorted(nodes))}"
         )
 
 

@@ -11,6 +11,7 @@ from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
 from manager.stacks.plans.volumes import stack_volume_names
 from manager.stacks.revisions import find_stack
+from manager.stacks.services.rerun import has_exited
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
 from manager.state.tasks.slots import EXITED_STATES
@@ -38,6 +39,7 @@ def describe_named_volumes(
         yield NamedVolume(
             name,
             services=[service.spec.name for service in users],
+            exited_services=[service.spec.name for service in users if has_exited(view, service)],
             is_external=name in external,
             is_project_path=path_of_volume(stack, name) is not None,
             is_needed=bool(find_remaining_references(view, name, stack, kept)),

@@ -39,7 +39,7 @@ def approve_variables(view: StoreView, stack: Stack) -> list[Change]:
     record = next(iter(view.find(StackVariables, "name", stack.spec.name)), None)
     if record is None or not _find_user_of_variables(view, record):
         return []
-    if not (record.variables or record.empty_files):
+    if not (record.variables or record.empty_files or record.removed_services):
         return [DeleteObject(record)]
     return [PutObject(replace(record, unapproved_user=""))]
 

@@ -46,7 +46,7 @@ def check_settings(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     changes: dict[tuple[Setting, str], UnintendedChange] = {}
     for check in _CHECKS:
         for change in check(checkout, last):
-            if _takes_effect(checkout, stack.summary, change):
+            if change.setting.service not in stack.other_services and _takes_effect(checkout, stack.summary, change):
                 changes.setdefault((change.setting, change.variable), change)
 
     by_cause: dict[Cause, list[UnintendedChange]] = {}

@@ -20,7 +20,7 @@ from cli.stack.checkout.sources import (
 from cli.stack.checkout.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.names import Sections
-from common.compose.variables import split_variable_key, variable_key
+from common.compose.variables import PROJECT_TEMPLATE, split_variable_key, variable_key
 
 if TYPE_CHECKING:
     from common.responses.stacks import RevisionJson
@@ -59,6 +59,28 @@ class LastDeploy:
             self.compose_files = [name for name in files if name.endswith(_COMPOSE_FILE_ENDINGS)]
             self._were_named = not {*self.compose_files} <= {*COMPOSE_FILE_NAMES}
         self._env_files = [name for name in files if name not in self.compose_files]
+        if stack.other_services:
+            self._ignore_other_project()
+
+    def _ignore_other_project(self) -> None:
+        """Compare the checkout with its own project's last deploy, even if another project has deployed since."""
+        read = [file.name for file in self._checkout.compose_files]
+        others = {f"services.{key}" for key in self._stack.other_services}
+        other_files = {source.file for source in self._list_compose_sources(others)}.difference(read)
+        for owner in self.sources:
+            if owner in others or any(source.file in other_files for source in self._list_compose_sources([owner])):
+                self.sources[owner] = []
+        if other_files.isdisjoint(self.compose_files):
+            return
+
+        own = self._list_compose_sources(self.sources)
+        names = {source.file for source in own}
+        self.compose_files = [name for name in read if name in names] + sorted(names.difference(read))
+        self.sources[PROJECT_TEMPLATE] = [base._replace(digests={}, edits={}) for base in own[:1]]
+        self._names = {}
+
+    def _list_compose_sources(self, owners: Collection[str]) -> list[Source]:
+        return [source for owner in owners for source in self.sources.get(owner, ()) if source.kind == COMPOSE]
 
     @property
     def _revisions(self) -> list[RevisionJson]:
@@ -82,7 +104,8 @@ class LastDeploy:
         from cli.stack.checks.guard.protections import removes_protection  # most deploys do not get here
 
         services = self._deployed_project["services"]
-        active = {name: service for name, service in services.items() if name not in self._project.inactive}
+        kept = self._stack.other_services.union(self._project.inactive)
+        active = {name: service for name, service in services.items() if name not in kept}
         return removes_protection({**self._deployed_project, "services": active}, self._project.compose)
 
     @property

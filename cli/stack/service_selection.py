@@ -1,0 +1,172 @@
+"""Gathers the facts for common/service_selection.py, for the commands that start, stop or remove services.
+
+They must work with missing or invalid files too, and then use what the last deploy enabled.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+from collections.abc import Collection, Sequence
+from contextlib import redirect_stderr, suppress
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import stack_api_path
+from cli.compose.find import ProjectLoader
+from cli.escape import echo
+from cli.names.dependencies import find_dependencies, list_dependency_keys
+from cli.names.services import Service, compose_service_name, is_one_off
+from cli.service.health import fetch_service_health
+from cli.stack.checkout.variables import fetch_stored_variables
+from cli.stack.deployed.service_files import describe_project, describe_service_files
+from common.compose.names import STACK_LABEL
+from common.compose.service_names import project_service_key
+from common.compose.variables import StoredVariables
+from common.errors import ShoalError
+from common.service_selection import (
+    ProjectFacts,
+    ServiceFacts,
+    ServiceSelection,
+    describe_not_started,
+    describe_other_project,
+    describe_unselected,
+    select_services,
+)
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackSummaryJson
+
+
+class ServiceSelector:
+    """Selects among `services`, which are all that the stack has. Its methods print what the user may not expect."""
+
+    def __init__(self, client: DaemonClient, stack: str, loader: ProjectLoader, services: Sequence[Service]) -> None:
+        self._client = client
+        self._loader = loader
+        self._stack = stack
+        self._listed = services
+        self._services = {compose_service_name(service): service for service in services if not is_one_off(service)}
+
+    def select_to_start(self) -> list[Service]:
+        if skipped := self.selection.not_started:
+            echo(describe_not_started(skipped), err=True)
+        return [service for service in self._select_own() if compose_service_name(service) not in skipped]
+
+    def select_to_stop(self, ids: Collection[str] | None = None) -> list[Service]:
+        """Return the services to stop or remove, among those with these IDs."""
+        services = [service for service in self._select_own() if ids is None or service["ID"] in ids]
+        unselected = self.selection.unselected.intersection(map(compose_service_name, services))
+        if unselected and self._loader.has_files:
+            echo(describe_unselected(unselected), err=True)
+        return services
+
+    def list_selected_keys(self, *, remove_orphans: bool = False) -> list[str] | None:
+        """Return the services that Compose would remove, whether or not they are deployed. None stands for all."""
+        if not self._loader.has_files:
+            return None
+        orphans = self.selection.unselected - self._project.inactive if remove_orphans else ()
+        return sorted(self._project.enabled.union(orphans))
+
+    @cached_property
+    def selection(self) -> ServiceSelection:
+        project = self._project
+        deployed = [ServiceFacts(key) for key in self._services]
+        if project.enabled.issuperset(self._services):
+            return select_services(project, deployed)  # no further facts are needed
+
+        if project.files:
+            directory = self._stored_loader.find_files().directory
+            deployed = describe_service_files(self._services, self._stored.deployed, self._summary, directory)
+        return select_services(project, [*map(self._with_state, deployed)])
+
+    def _select_own(self) -> list[Service]:
+        others = self.selection.other_project
+        if others:
+            echo(describe_other_project(others), err=True)
+        return [service for service in self._listed if _project_key(service) not in others]
+
+    def _with_state(self, facts: ServiceFacts) -> ServiceFacts:
+        service = self._services[facts.key]
+        return facts._replace(
+            has_exited=facts.key in self._exited,
+            is_stopped=bool(service.get("Stopped")),
+            requires=frozenset(list_dependency_keys(service, only_blocking=True)),
+        )
+
+    @cached_property
+    def _project(self) -> ProjectFacts:
+        if self._loader.has_files:
+            return self._load_project() or self._read_invalid_project()
+        if self._loader.has_profiles and (project := self._load_project()):
+            return project._replace(files=frozenset())
+        return ProjectFacts(self._find_last_enabled())
+
+    def _load_project(self) -> ProjectFacts | None:
+        loader = self._stored_loader
+        with suppress(CliError, ShoalError), redirect_stderr(io.StringIO()):  # the warnings concern a deploy
+            return describe_project(loader.for_selection().load(checks_dependencies=False))
+        return None
+
+    def _read_invalid_project(self) -> ProjectFacts:
+        enabled = self._find_last_enabled()
+        try:
+            files = self._stored_loader.find_files()
+            declared = frozenset(map(str, self._stored_loader.read_service_names()))
+        except CliError:
+            return ProjectFacts(enabled)
+        if not declared:
+            return ProjectFacts(enabled)
+        paths = frozenset(os.path.realpath(os.path.join(files.directory, name)) for name in files.names)
+        return ProjectFacts(declared & enabled, declared - enabled, paths)
+
+    def _find_last_enabled(self) -> frozenset[str]:
+        recorded = self._summary.get("EnabledServices")
+        if recorded is not None:
+            return frozenset(recorded)
+        if not self._summary.get("Origin"):  # only a deploy from a checkout has profiles
+            return frozenset(self._services)
+
+        # Versions before 0.7.0 recorded no profiles, so a job runs again only for a service that depends on it.
+        lasting = self._services.keys() - self._exited
+        dependencies = find_dependencies([self._services[key] for key in lasting], self._listed, only_blocking=False)
+        return frozenset(lasting.union(map(compose_service_name, dependencies)))
+
+    @cached_property
+    def _exited(self) -> set[str]:
+        if "ExitedServices" in self._summary:
+            return set(self._summary["ExitedServices"])
+        # Managers before 0.7.0 do not report whether a stopped service had exited.
+        states = fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"])
+        ended = (service for service, health in states if health.has_ended and health.desired)
+        return {compose_service_name(service) for service in ended if not service.get("Stopped")}
+
+    @cached_property
+    def _stored(self) -> StoredVariables:
+        return fetch_stored_variables(self._client, self._stack)
+
+    @cached_property
+    def _stored_loader(self) -> ProjectLoader:
+        """Follow a stored COMPOSE_FILE, unless this checkout lacks one of its files."""
+        loader = self._loader.with_stored(self._stored)
+        try:
+            loader.find_files()
+        except CliError:
+            return self._loader
+        return loader
+
+    @cached_property
+    def _summary(self) -> StackSummaryJson:
+        try:
+            summary: StackSummaryJson = self._client.get(stack_api_path(self._stack), summary=1, exited=1)
+        except ApiError as error:
+            if error.status >= 500:
+                raise
+            return {}  # the command reports any other cause than a missing stack
+        return summary
+
+
+def _project_key(service: Service) -> str:
+    return project_service_key(service["Spec"]["Name"], service["Spec"].get("Labels") or {})

@@ -1,0 +1,64 @@
+"""Records the services that `down` or `rm` removes outside its selection, so that they return with their anonymous volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from msgspec.structs import replace
+
+from common.compose.runtime_policy import runtime_policy
+from common.model import ContainerSpec, Node, Service, StackVariables, Task
+from common.model.stack import RemovedService
+from manager.stacks.checkouts.former_sources import can_create_record
+from manager.stacks.revisions import find_stack
+from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES, list_volume_creators
+from manager.stacks.services.renames import stack_services_by_id
+from manager.stacks.variables.variable_scope import find_variables_record
+from manager.stacks.variables.variables import create_variables_record
+from manager.state.volumes.slot_pins import current_volumes
+from manager.store.base import Change, DeleteObject, PutObject, StoreView
+
+
+def with_unselected_services(
+    view: StoreView, stack: str, changes: Sequence[Change], removed: Collection[str], selected: Collection[str] | None
+) -> Sequence[Change]:
+    """Add the record to `changes`, which affect only the stack's variables. Names are full names, and None selects all."""
+    pending = (change.object for change in changes if isinstance(change.object, StackVariables))
+    holder = next(pending, find_variables_record(view, stack))
+    previous = holder.removed_services if holder else []
+    records = [] if selected is None else _list_records(view, stack, previous, removed, selected)
+    if records == previous or (holder is None and not can_create_record(view, stack)):
+        return changes
+
+    holder = replace(holder or create_variables_record(view, stack), removed_services=records)
+    return [DeleteObject(holder) if holder.is_empty else PutObject(holder)]
+
+
+def _list_records(
+    view: StoreView, stack: str, previous: list[RemovedService], removed: Collection[str], selected: Collection[str]
+) -> list[RemovedService]:
+    # This omits the services that an earlier removal is still stopping, whose records stay.
+    services = [each for each in stack_services_by_id(view, stack).values() if each.spec.name in removed]
+    outdated = {*selected, *(service.spec.name for service in services)}
+    if deployed := find_stack(view, stack):
+        outdated.update(record.name for record in deployed.removed_services)
+    records = [record for record in previous if record.name not in outdated]
+
+    for service in services:
+        name = service.spec.name
+        if name not in selected and _has_anonymous_volumes(view, service):
+            records.append(RemovedService(name=name, former_services=list_volume_creators(view, service)))
+    return records[-MAX_REMOVED_SERVICES:]
+
+
+def _has_anonymous_volumes(view: StoreView, service: Service) -> bool:
+    if not runtime_policy(service.spec.labels).retains_data:
+        return False
+    if service.former_services or any(current_volumes(service, node) for node in view.all(Node)):
+        return True
+
+    # A node reports a new volume only in a later heartbeat.
+    mounts = (service.spec.task_template.container_spec or ContainerSpec()).mounts
+    paths = {path for task in view.find(Task, "service", service.id) for path in task.status.volume_paths or ()}
+    paths -= {mount.target for mount in mounts}
+    return bool(paths) or any(mount.anonymous for mount in mounts)

@@ -1,0 +1,167 @@
+"""Tests which services the commands cover: finished jobs, a second project in the stack, and a stopped data store."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.model import Service, Stack, StackVariables, Task
+from manager.store.base import PutObject
+from tests.simulation.variables.checkout import Checkout
+
+APPLICATION = """
+services:
+  web: {image: app, ports: ['8080:80'], x-shoal: {web: 'shop.test:80'}}
+  db: {image: postgres, volumes: ['rows:/rows', 'socket:/run/db']}
+  setup: {image: migrate}
+  restore: {image: migrate, profiles: [tools], volumes: ['rows:/rows'], links: [db]}
+  reports: {image: app, profiles: [tools], volumes: [/reports]}
+volumes: {rows: {}, socket: {}}
+"""
+ENABLED = {"web", "db", "setup"}
+
+
+@pytest.fixture
+def shop(laptop: Checkout) -> Checkout:
+    laptop.write({"compose.yaml": APPLICATION, "compose.override.yaml": "services: {web: {environment: {A: b}}}"})
+    write_second_file(laptop, "image: app")
+    run(laptop, "up -d")
+    return laptop
+
+
+def write_second_file(checkout: Checkout, settings: str) -> None:
+    checkout.write({"second.yaml": f"name: shop\nservices: {{extra: {{{settings}}}}}\nvolumes: {{rows: , socket: }}"})
+
+
+def run(checkout: Checkout, command: str) -> str:
+    output = checkout.shoal(command)
+    checkout.cluster.wait(15)
+    return output
+
+
+def started(checkout: Checkout) -> set[str]:
+    services = checkout.cluster.world.view.all(Service)
+    return {service.spec.name.removeprefix("shop_") for service in services if not service.stopped}
+
+
+def task_ids(checkout: Checkout, key: str) -> set[str]:
+    return {task.id for task in checkout.cluster.world.view.find(Task, "service", checkout.service(key)["ID"])}
+
+
+def test_finished_job_runs_again_only_if_it_is_enabled_or_named(shop: Checkout) -> None:
+    run(shop, "up -d --profile tools restore reports")
+    restores = task_ids(shop, "restore")
+    for command in ("compose restart", "restart", "restart shop", "compose start", "start", "start shop"):
+        setups = task_ids(shop, "setup")
+        if "restart" not in command:
+            assert "do not enable: reports, restore" in run(shop, "compose stop")
+        assert "not running restore again" in run(shop, command)
+        assert task_ids(shop, "restore") == restores
+        assert task_ids(shop, "setup") != setups
+        assert "reports" in started(shop)
+
+    for command in ("compose start restore", "compose --profile tools start", "up -d --profile tools", "start shop"):
+        restores = task_ids(shop, "restore")
+        run(shop, command)
+        assert task_ids(shop, "restore") != restores
+
+
+def test_job_does_not_rerun_without_recorded_profiles_or_valid_files(shop: Checkout) -> None:
+    run(shop, "up -d restore")
+    shop.write({"compose.override.yaml": "unknown: key"})
+    assert "not running restore again" in run(shop, "compose start")
+
+    (stack,) = shop.cluster.world.view.all(Stack)
+    shop.cluster.world.commit(PutObject(replace(stack, enabled_services=None)))
+    assert "not running restore, setup again" in run(shop, "start shop")
+
+
+def test_each_project_leaves_the_other_alone(shop: Checkout) -> None:
+    tasks = task_ids(shop, "web")
+    for command in ("stop", "kill", "rm -fsv", "down -v"):
+        assert "leaving db, setup, web alone" in run(shop, "compose -f second.yaml up -d")
+        assert "leaving db, setup, web alone" in run(shop, f"compose -f second.yaml {command}")
+        assert started(shop) == ENABLED
+    run(shop, "up -d")
+    assert task_ids(shop, "web") == tasks
+
+    run(shop, "up -d -f second.yaml")
+    shop.write({"compose.override.yaml": "services: {web: {environment: {A: c}}}"})
+    assert "leaving extra alone" in run(shop, "up -d")
+    run(shop, "down")
+    assert started(shop) == {"extra"}
+    run(shop, "up -d")
+    run(shop, "down -p shop")
+    assert not started(shop)
+
+
+def test_clone_knows_both_projects_and_its_missing_override_still_stops_it(shop: Checkout, clone: Checkout) -> None:
+    run(shop, "up -d -f second.yaml")
+    clone.write({"compose.yaml": APPLICATION})
+    output = clone.shoal("up -d", code=1)
+    assert "Without compose.override.yaml" in output
+    assert "Without second.yaml" not in output
+
+
+@pytest.mark.parametrize(
+    ("settings", "replaced"),
+    [
+        ("image: app, ports: ['8080:80']", "web"),
+        ("image: app, x-shoal: {web: 'shop.test:80'}", "web"),
+        ("image: postgres, volumes: ['rows:/elsewhere']", "db"),
+        ("image: app, volumes: ['rows:/rows']", "db"),
+        ("image: app, volumes: ['rows:/backup', 'socket:/run/db']", ""),
+    ],
+)
+def test_second_project_replaces_only_what_it_takes_over(shop: Checkout, settings: str, replaced: str) -> None:
+    write_second_file(shop, settings)
+    output = run(shop, "up -d -f second.yaml")
+    assert started(shop) == {*ENABLED, "extra"} - {replaced}
+    assert (f"removing services that are not in the compose files: {replaced}" in output) == bool(replaced)
+
+
+def test_project_whose_file_was_deleted_is_replaced(shop: Checkout) -> None:
+    run(shop, "up -d -f second.yaml")
+    (shop.directory / "second.yaml").unlink()
+    assert "not in the compose files: extra" in run(shop, "up -d -y")
+
+
+@pytest.mark.parametrize(("command", "remaining"), [("up -d", {"extra"}), ("down -v", set())])
+def test_remove_orphans_keeps_the_other_projects_volumes(shop: Checkout, command: str, remaining: set[str]) -> None:
+    write_second_file(shop, "image: app, volumes: ['rows:/backup']")
+    run(shop, "up -d -f second.yaml")
+    assert "volume shop_rows" not in run(shop, f"{command} -f second.yaml --remove-orphans")
+    assert started(shop) == remaining
+
+
+def test_finished_job_does_not_protect_an_enabled_services_volume(shop: Checkout) -> None:
+    run(shop, "up -d restore")
+    assert "volume shop_rows" in run(shop, "down -v")
+
+
+@pytest.mark.parametrize("removal", ["down -v", "compose rm -fsv"])
+def test_unselected_service_inherits_its_volumes_until_down_selects_it(shop: Checkout, removal: str) -> None:
+    run(shop, "up -d reports")
+    former = shop.service("reports")["ID"]
+    assert "do not enable: reports" in run(shop, removal)
+    run(shop, "down")
+    run(shop, "up -d reports")
+    (service,) = shop.cluster.world.view.find(Service, "name", "shop_reports")
+    assert service.former_services == ((former, 0),)
+
+    run(shop, removal)
+    run(shop, "down --profile tools")
+    assert not [*shop.cluster.world.view.all(StackVariables)]
+
+
+def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {db: {image: postgres, volumes: ['a:/a']}}\nvolumes: {a: {name: rows}}"})
+    run(laptop, "up -d")
+    run(laptop, "compose stop")
+    assert "which stack shop uses too" in run(laptop, "up -d -p green")
+
+    for command in ("up -d", "plan", "compose start", "restart shop", "service update -d --force shop_db"):
+        result = laptop.cluster.run_command(laptop.directory, command.split(), None)
+        assert result.code
+        assert "already writes to volume rows" in result.output
+    run(laptop, "stop green")
+    run(laptop, "start shop")
+    assert "already writes to volume rows" in laptop.shoal("start green", code=1)
