@@ -20,7 +20,7 @@ def describe_project(project: ComposeProject) -> ProjectFacts:
     return ProjectFacts(
         enabled=frozenset(project.compose["services"]),
         inactive=frozenset(project.inactive),
-        files=frozenset(project.compose.files),
+        files=frozenset(map(os.path.realpath, project.compose.paths)),
     )
 
 

@@ -24,4 +24,11 @@ class Correction(NamedTuple):
     scenario: Callable[[Node, str], str] = _run_script
 
 
-CORRECTIONS: dict[str, Correction] = {}
+CORRECTIONS: dict[str, Correction] = {
+    "finished-job": Correction("Finished jobs", wrong="dump", right="rows"),
+    "second-project": Correction("Second project", wrong="stopped", right="running"),
+    "unselected-service": Correction("Unselected services", wrong="empty", right="rows"),
+    "pruned-rollback": Correction("Pruning before a rollback", wrong="empty", right="rows"),
+    "seeded-reset": Correction("Resets", wrong="rows", right="empty"),
+    "stopped-database": Correction("Stopped data store", wrong="stopped", right="running"),
+}

@@ -49,7 +49,14 @@ def task_ids(checkout: Checkout, key: str) -> set[str]:
 def test_finished_job_runs_again_only_if_it_is_enabled_or_named(shop: Checkout) -> None:
     run(shop, "up -d --profile tools restore reports")
     restores = task_ids(shop, "restore")
-    for command in ("compose restart", "restart", "restart shop", "compose start", "start", "start shop"):
+    for command in (
+        "compose restart",
+        "restart",
+        "compose -p shop restart",
+        "compose start",
+        "start",
+        "compose -p shop start",
+    ):
         setups = task_ids(shop, "setup")
         if "restart" not in command:
             assert "do not enable: reports, restore" in run(shop, "compose stop")
@@ -58,7 +65,12 @@ def test_finished_job_runs_again_only_if_it_is_enabled_or_named(shop: Checkout) 
         assert task_ids(shop, "setup") != setups
         assert "reports" in started(shop)
 
-    for command in ("compose start restore", "compose --profile tools start", "up -d --profile tools", "start shop"):
+    for command in (
+        "compose start restore",
+        "compose --profile tools start",
+        "up -d --profile tools",
+        "compose -p shop start",
+    ):
         restores = task_ids(shop, "restore")
         run(shop, command)
         assert task_ids(shop, "restore") != restores
@@ -71,7 +83,7 @@ def test_job_does_not_rerun_without_recorded_profiles_or_valid_files(shop: Check
 
     (stack,) = shop.cluster.world.view.all(Stack)
     shop.cluster.world.commit(PutObject(replace(stack, enabled_services=None)))
-    assert "not running restore, setup again" in run(shop, "start shop")
+    assert "not running restore, setup again" in run(shop, "compose -p shop start")
 
 
 def test_each_project_leaves_the_other_alone(shop: Checkout) -> None:
@@ -158,10 +170,10 @@ def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
     run(laptop, "compose stop")
     assert "which stack shop uses too" in run(laptop, "up -d -p green")
 
-    for command in ("up -d", "plan", "compose start", "restart shop", "service update -d --force shop_db"):
+    for command in ("up -d", "plan", "compose start", "compose -p shop restart", "service update -d --force shop_db"):
         result = laptop.cluster.run_command(laptop.directory, command.split(), None)
         assert result.code
         assert "already writes to volume rows" in result.output
-    run(laptop, "stop green")
-    run(laptop, "start shop")
-    assert "already writes to volume rows" in laptop.shoal("start green", code=1)
+    run(laptop, "compose -p green stop")
+    run(laptop, "compose -p shop start")
+    assert "already writes to volume rows" in laptop.shoal("compose -p green start", code=1)
