@@ -25,7 +25,7 @@ def decode_dockerignore(data: bytes) -> str:
 
 def parse_dockerignore(text: str) -> tuple[str, ...]:
     """Return the patterns without comments, blank lines and leading slashes. Raises InvalidArgument for invalid UTF-8 or a lone `!`."""
-    patterns = [_clean(line) for line in text.split("\n") if not line.startswith("#")]
+    patterns = [normalize_ignore_pattern(line) for line in text.split("\n") if not line.startswith("#")]
     for pattern in patterns:
         if not pattern.isascii() and not _is_valid_utf8(pattern):
             raise InvalidArgument(
@@ -42,7 +42,8 @@ def _is_valid_utf8(pattern: str) -> bool:
     return True
 
 
-def _clean(line: str) -> str:
+def normalize_ignore_pattern(line: str) -> str:
+    """Return a pattern in the form that IgnoreMatcher needs, without "./" or outer slashes. Raises InvalidArgument."""
     pattern = line.strip()
     inverted = pattern.startswith("!")
     pattern = pattern.removeprefix("!").strip()

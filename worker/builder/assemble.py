@@ -37,7 +37,10 @@ async def assemble_image(
     for text, snapshot in result.history:
         changed = snapshot is not None and not snapshot.is_empty
         timestamp = snapshot.created_at if snapshot and changed else created
-        history.append(ImageHistoryEntry(created=clamp_time(timestamp), created_by=text, empty_layer=not changed))
+        key = snapshot.step_key if snapshot else ""
+        history.append(
+            ImageHistoryEntry(created=clamp_time(timestamp), created_by=text, empty_layer=not changed, step_key=key)
+        )
     image = msgspec.structs.replace(
         result.image,
         created=clamp_time(created),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
-from common.errors import ShoalError
+from common.errors import InvalidArgument, ShoalError
 from common.model.container import Resources
-from common.text.image_reference import ImageReference
+from common.text.image_reference import ImageReference, parse_reference
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 
 if TYPE_CHECKING:
@@ -62,8 +62,9 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     * `network`: default, none, host or a network name.
     * `resources`, `shm_size` (bytes): limits for each RUN.
     * `squash`: merge everything added to the base image into one layer.
-    * `cache_from`: images whose layers may be reused. With `cache_from_only`, all other steps are rebuilt.
-    * `every_stage`: build all stages up to the target and make images of them, like Docker's classic builder.
+    * `cache_from`: images whose layers may be reused.
+    * `is_classic`: follow Docker's classic builder instead of BuildKit. Every stage up to the target becomes an image,
+      `cache_from` replaces the local cache and can match by history, and several COPY sources need a destination with a slash.
     * `collectible`: the build is for a service, so its image and any base images that it pulls may be deleted later.
     * `shared_stages`: the stack and the service under which other managers find the stages (stage_images.py).
     """
@@ -80,15 +81,24 @@ class BuildRequest(msgspec.Struct, frozen=True, kw_only=True):
     pull: bool = False
     network: str = "default"
     cache_from: tuple[str, ...] = ()
-    cache_from_only: bool = False
     extra_hosts: tuple[str, ...] = ()  # "name:address"
     resources: Resources = Resources()
     shm_size: int = 0
     squash: bool = False
-    every_stage: bool = False
+    is_classic: bool = False
     collectible: bool = False
     shared_stages: tuple[str, str] | None = None
     contexts: Mapping[str, BuildContext | str] = {}
+
+    def find_image_context(self, image: str) -> BuildContext | str | None:
+        """Return the named context that replaces an image, however the two spell its name."""
+        if image in self.contexts:
+            return self.contexts[image]
+        for name, context in self.contexts.items():
+            with suppress(InvalidArgument):
+                if parse_reference(name).with_default_tag() == parse_reference(image).with_default_tag():
+                    return context
+        return None
 
 
 @dataclass(frozen=True)

@@ -25,6 +25,7 @@ from worker.builder.sandboxes import BuildNetworkSandboxPool
 from worker.builder.snapshot import BuildSnapshot, LayerStack
 from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.builder.stagestate import BuildStageState
+from worker.builder.step_identity import StepIdentity
 from worker.host.locks import KeyedLocks
 from worker.images.config import ImageConfig
 from worker.images.distribution.distribution import RegistryOperations
@@ -70,7 +71,7 @@ class BuilderComponents:
 class BuildStageResult:
     """The result of a stage. `image` holds its config and the base's history, and `history` the entries that the stage added.
     `args` are the ARGs that derived stages inherit. `identity` identifies the files: the base's chain id or the last snapshot's id.
-    `reused_image` is the base image's id if the stage added nothing.
+    `reused_image` is the base image's id if the stage added nothing. `step_key` is the key of the last step that changes files, if any.
     """
 
     image: ImageConfig
@@ -79,6 +80,7 @@ class BuildStageResult:
     args: Mapping[str, str] = field(default_factory=dict)
     history: tuple[tuple[str, BuildSnapshot | None], ...] = ()
     reused_image: str = ""
+    step_key: str = ""
 
 
 @dataclass(frozen=True)
@@ -99,6 +101,8 @@ class RunningBuild:
     layer_pins: GcPinSet
     intermediates: IntermediateContainers | None = None
     confinement: BuildConfinement | None = None
+    replays_old_cache: bool = False  # see worker/builder/unchanged_image.py
+    used_cache_mounts: set[str] = field(default_factory=set)
     pinned_snapshots: list[str] = field(default_factory=list)
     stages: dict[int, asyncio.Task[BuildStageResult]] = field(default_factory=dict)
 
@@ -140,11 +144,11 @@ class RunningStage(Protocol):
     context: BuildContext | None
     state: BuildStageState
     stack: LayerStack
-    identity: str
+    no_cache: bool
 
     def result(self) -> BuildStageResult: ...
 
-    async def run_with_cache(self, reporter: BuildStepReporter, key: str, text: str, execute: StepExecutor) -> None: ...
+    async def run_with_cache(self, reporter: BuildStepReporter, step: StepIdentity, execute: StepExecutor) -> None: ...
 
 
 def build_step_cache_key(kind: str, parent: str, *parts: object) -> str:

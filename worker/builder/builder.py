@@ -54,6 +54,7 @@ from worker.builder.snapshot_store import BuildSnapshotStore
 from worker.builder.stage import run_stages
 from worker.builder.stage_images import StageImages
 from worker.builder.unattended import limit_if_unattended
+from worker.builder.unchanged_image import find_unchanged_image
 from worker.engine.spec.resources import validate_resource_limits
 from worker.images.catalog import StoredImage
 from worker.images.distribution import platforms
@@ -207,6 +208,10 @@ class LocalImageBuilder:
             await _apply_dockerignore(build)
             try:
                 async with self.guard_resources():
+                    if unchanged := await find_unchanged_image(build, progress):
+                        for name in names:
+                            self._images.tag(unchanged, name, collectible=request.collectible)
+                        return unchanged.id
                     await run_stages(build, lambda stage: self._save_stage_image(build, stage, max_time))
                     stored = await self._export(build, build.stages[plan.target.number].result(), names, max_time)
             finally:
@@ -297,16 +302,16 @@ def _parse_tag(text: str) -> ImageReference:
 
 def _plan_build(request: BuildRequest) -> tuple[Mapping[str, str | None], BuildPlan]:
     native = platforms.host_platform()
-    automatic = platform_build_args(
-        native, platforms.parse_platform(request.platform) if request.platform else native, request.target
-    )
+    platform = platforms.parse_platform(request.platform) if request.platform else native
+    dockerfile = parse_dockerfile(request.dockerfile)
+    automatic = platform_build_args(native, platform, request.target or dockerfile.last_stage_name)
     plan = make_build_plan(
-        parse_dockerfile(request.dockerfile),
+        dockerfile,
         request.target,
         request.args,
         automatic,
         tuple(request.contexts),
-        every_stage=request.every_stage,
+        every_stage=request.is_classic,
     )
     unused = tuple(name for name in plan.unused_args if name not in (EPOCH_ARG, *PROXY_ARGS, *automatic))
     if request.labels:

@@ -22,6 +22,7 @@ def platform_build_args(build: Platform, target: Platform, stage: str) -> dict[s
     for prefix, platform in (("BUILD", build), ("TARGET", target)):
         args[f"{prefix}PLATFORM"] = str(platform)
         args[f"{prefix}OS"] = platform.os
+        args[f"{prefix}OSVERSION"] = ""
         args[f"{prefix}ARCH"] = platform.architecture
         args[f"{prefix}VARIANT"] = platform.variant
     return args

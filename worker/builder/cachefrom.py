@@ -1,52 +1,76 @@
-"""Implements --cache-from: reuses layers of images whose history shows the same steps on the same base."""
+"""Implements --cache-from: finds steps in images by the keys that their history records.
+
+Like Docker's classic builder, a classic build follows the history's text instead, but it still rejects a step with another key.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from worker.builder.build_state import BuildStageResult, RunningBuild
 from worker.builder.reporter import BuildStepReporter
+from worker.builder.step_identity import StepIdentity
 from worker.images.catalog import StoredImage
-from worker.images.config import ImageHistoryEntry
 
 
-class _Candidate:
-    """An image that is matched step by step. `chains` and `history` cover the part above the base image."""
+class ImageStep(NamedTuple):
+    """An entry of an image's history. `chain` is its layer and `parent` the layer below. Each field is "" if there is none."""
 
-    def __init__(self, chains: Sequence[str], history: Sequence[ImageHistoryEntry]) -> None:
-        self._chains = list(chains)
-        self._history = list(history)
-
-    def match_step(self, text: str) -> str | None:
-        """Consume the next history entry and return its chain id, "" if it has no layer, or None if it does not match."""
-        if not self._history or self._history[0].created_by != text:
-            return None
-        if self._history.pop(0).empty_layer:
-            return ""
-        return self._chains.pop(0) if self._chains else None
+    text: str
+    key: str
+    parent: str
+    chain: str
 
 
 class CacheFromImages:
-    """Tracks the --cache-from images of one stage. An image is dropped once its history differs from the stage's steps."""
+    """Holds the steps of one stage's --cache-from images."""
 
-    def __init__(self) -> None:
-        self._candidates: list[_Candidate] = []
+    def __init__(self, build: RunningBuild) -> None:
+        self._build = build
+        self._by_key: dict[str, list[ImageStep]] = {}
+        self._histories: list[deque[ImageStep]] = []  # the remaining steps of the images whose text has matched so far
 
-    async def load_candidates(self, build: RunningBuild, base: BuildStageResult, reporter: BuildStepReporter) -> None:
-        for name in build.request.cache_from:
-            if image := await build.bases.try_resolve(name, reporter):
+    async def load_candidates(self, base: BuildStageResult, reporter: BuildStepReporter) -> None:
+        for name in self._build.request.cache_from:
+            if image := await self._build.bases.try_resolve(name, reporter):
                 self._add_candidate(image, base)
+        for entry in base.image.history:
+            self.follow_history(entry.created_by)
         for text, _ in base.history:  # the steps of the stages that this one extends
-            self.match_step(text)
+            self.follow_history(text)
 
     def _add_candidate(self, image: StoredImage, base: BuildStageResult) -> None:
-        chains, steps = list(base.stack.base), base.image.history
-        same = [step.created_by for step in image.config.history[: len(steps)]] == [step.created_by for step in steps]
-        if same and image.chains[: len(chains)] == chains:
-            self._candidates.append(_Candidate(image.chains[len(chains) :], image.config.history[len(steps) :]))
+        if tuple(image.chains[: len(base.stack.base)]) != base.stack.base:
+            return
+        steps = deque(_list_steps(image))
+        self._histories.append(steps)
+        for step in steps:
+            self._by_key.setdefault(step.key, []).append(step)
 
-    def match_step(self, text: str) -> str | None:
-        """Advance by one step and return a matching image's chain id, "" if the step has no layer, or None if no image matches."""
-        results = [(candidate, candidate.match_step(text)) for candidate in self._candidates]
-        self._candidates = [candidate for candidate, chain in results if chain is not None]
-        return next((chain for _, chain in results if chain is not None), None)
+    def follow_history(self, text: str) -> list[ImageStep]:
+        """Advance by one instruction, and return its entry in each image whose history has had the same text so far."""
+        self._histories = [steps for steps in self._histories if steps and steps[0].text == text]
+        return [steps.popleft() for steps in self._histories]
+
+    def match_step(self, step: StepIdentity, key: str) -> list[ImageStep]:
+        """Advance by one instruction that changes files, and return its results in the images."""
+        same_text = self.follow_history(step.history)
+        if not self._build.request.is_classic:
+            return self._by_key.get(key, [])
+        return [match for match in same_text if match.key == key or not (match.key or step.needs_buildkit)]
+
+
+def _list_steps(image: StoredImage) -> Iterator[ImageStep]:
+    """Pair the history with the layers. The lowest layers have no entries if the base image had no history."""
+    history = image.config.history
+    position = len(image.chains) - sum(not entry.empty_layer for entry in history)
+    chains = dict(enumerate(image.chains))
+    for entry in history:
+        parent = chains.get(position - 1, "")
+        chain = ""
+        if not entry.empty_layer:
+            chain = chains.get(position, "")
+            position += 1
+        yield ImageStep(entry.created_by, entry.step_key, parent, chain)

@@ -72,6 +72,12 @@ class BuildCacheMounts:
         self._unmeasured.discard(name)
         return trash
 
+    def discard_unused(self, id: str, trash: Path) -> None:
+        """Move the instances of a cache mount that no command is using into `trash`, which the caller must delete."""
+        for record in self:
+            if record.id == id and record.kind == CACHE_MOUNT_KIND and not self.is_in_use(record.name):
+                self.evict(record.name).rename(trash / record.name)
+
     def caches_with_stale_size(self) -> list[CacheMount]:
         """Return the caches that were used since their size was last measured."""
         return [self._records[name] for name in self._unmeasured if name in self._records]

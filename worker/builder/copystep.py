@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 from common.errors import InvalidArgument, ShoalError
+from common.fs.dockerignore import normalize_ignore_pattern
 from common.fs.gitsource import GitSource, parse_git_url
 from common.text.suggest import closest_match
 from worker.builder.base import BuildContext
-from worker.builder.build_state import RunningBuild, RunningStage
+from worker.builder.build_state import RunningBuild, RunningStage, build_step_cache_key
 from worker.builder.confinement import forbidden_in_build
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.expansion import expand_heredoc
@@ -28,6 +29,7 @@ from worker.builder.gitclone import clone_git_source
 from worker.builder.plan import find_stage_number
 from worker.builder.reporter import BuildStepReporter
 from worker.builder.snapshot import BuildSnapshot, LayerStack
+from worker.builder.step_identity import StepIdentity
 
 CommitChanges = Callable[[Path | None], BuildSnapshot]
 
@@ -48,22 +50,22 @@ class _CopyStep:
         self._instruction = instruction
         self._stack = stack
         self._job: SourceSelection | None = None
+        self._unpack = instruction.unpack if instruction.adds else False
         expand = stage.state.expand
         self._target = stage.state.resolve_path(expand(instruction.destination))
         self._owner, self._mode = expand(instruction.owner), expand(instruction.mode)
-        self._exclude = [expand(text) for text in instruction.exclude]
+        self._exclude = [normalize_ignore_pattern(expand(text)) for text in instruction.exclude]
+        self._sources = [word if instruction.find_heredoc(word) else expand(word) for word in instruction.sources]
         if self._mode:
             parse_chmod_mode(self._mode)
 
     async def run(self) -> None:
-        instr, summary = self._instruction, await self._digest()
-        unpack = instr.unpack if instr.adds else False
-        if instr.adds and instr.unpack is None and any(map(is_url, instr.sources)):
-            unpack = False
-        inputs = [
-            summary["digest"], self._target, self._owner, self._mode, instr.parents, self._exclude, unpack,
-            len(instr.sources),
-        ]  # fmt: skip
+        summary = await self._digest()
+        has_several_sources = summary["count"] > 1 or len(self._sources) > 1
+        if self._stage.build.request.is_classic and has_several_sources and not self._target.endswith("/"):
+            raise InvalidArgument(
+                "When using COPY with more than one source file, the destination must be a directory and end with a /"
+            )
 
         async def execute(commit: CommitChanges) -> BuildSnapshot:
             job = await self._prepare_job()
@@ -76,20 +78,47 @@ class _CopyStep:
                         target=self._target,
                         owner=self._owner,
                         mode=self._mode,
-                        unpack=unpack,
+                        unpack=self._unpack,
                     )
                 )
                 await overlay.unmount()
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        key = self._stage.build.cache_key("copy", self._stage.identity, inputs)
-        await self._stage.run_with_cache(self._reporter, key, self._history_line(summary), execute)
+        await self._stage.run_with_cache(self._reporter, self._identify(summary), execute)
+
+    def _identify(self, summary: dict[str, Any]) -> StepIdentity:
+        instr = self._instruction
+        unpack = bool(self._unpack) if all(map(is_url, instr.sources)) else self._unpack
+        inputs = [
+            summary["digest"], self._target, self._owner, self._mode, instr.parents, self._exclude, unpack,
+            len(instr.sources),
+        ]  # fmt: skip
+        return StepIdentity(
+            kind="copy",
+            inputs=(inputs,),
+            added_inputs=([is_url(text) for text in self._sources],),
+            history=self._history_line(summary),
+            needs_buildkit=instr.unpack is not None,
+        )
+
+    def _digest_pinned_download(self) -> dict[str, Any] | None:
+        """Return a digest that needs no download, if --checksum determines the only source."""
+        checksum = self._stage.state.expand(self._instruction.checksum)
+        url, *others = self._sources
+        if not checksum or others or not is_url(url) or _parse_git_source(url, "", keep_git=False):
+            return None
+        if self._stage.build.replays_old_cache:
+            return None
+        return {"digest": build_step_cache_key("download", "", url, checksum), "kind": "file", "count": 1}
 
     async def _digest(self) -> dict[str, Any]:
         """Return the digest of the sources. It is memoized if their origin is immutable."""
+        if pinned := self._digest_pinned_download():
+            return pinned
+
         cache, key = self._stage.build.components.digests, ""
         instr = self._instruction
-        patterns = [] if instr.heredocs else [self._stage.state.expand(text) for text in instr.sources]
+        patterns = [] if instr.heredocs else self._sources
         is_remote = any(
             is_url(text) or (instr.adds and _parse_git_source(text, "", keep_git=False)) for text in patterns
         )
@@ -133,7 +162,7 @@ class _CopyStep:
 async def run_workdir_instruction(stage: RunningStage, reporter: BuildStepReporter, instr: ins.Workdir) -> None:
     text = stage.state.apply(instr)
     target, user = stage.state.config.working_dir, stage.state.config.user
-    key = stage.build.cache_key("workdir", stage.identity, target, user)
+    step = StepIdentity(kind="workdir", inputs=(target, user), history=text)
 
     async def execute(commit: CommitChanges) -> BuildSnapshot:
         async with stage.build.components.overlays.mount_overlay(stage.stack) as overlay:
@@ -143,7 +172,7 @@ async def run_workdir_instruction(stage: RunningStage, reporter: BuildStepReport
             await overlay.unmount()
             return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-    await stage.run_with_cache(reporter, key, text, execute)
+    await stage.run_with_cache(reporter, step, execute)
 
 
 async def _prepare_sources(
@@ -165,7 +194,7 @@ async def _prepare_sources(
                 data = expand_heredoc(data, state.variables(), state.escape)
             (temp_dir / name).write_bytes(data.encode("utf-8", "surrogateescape"))
             (temp_dir / name).chmod(0o644)
-            sources.append({"root": str(temp_dir), "pattern": name})
+            sources.append({"root": str(temp_dir), "pattern": name, "literal": True})
         elif instr.adds and (
             repository := _parse_git_source(text, state.expand(instr.checksum), keep_git=instr.keep_git)
         ):
@@ -177,7 +206,7 @@ async def _prepare_sources(
                 raise InvalidArgument(f"source can't be a URL for COPY: {text}")
             temp_dir = await _create_download_dir(stage.build, stack)
             name = await download(text, temp_dir, state.expand(instr.checksum), reporter)
-            sources.append({"root": str(temp_dir), "pattern": name})
+            sources.append({"root": str(temp_dir), "pattern": name, "literal": True, "download": True})
         else:
             if instr.checksum:
                 raise InvalidArgument("checksum can't be specified for local sources")
@@ -222,7 +251,11 @@ async def open_copy_from_source(stage: RunningStage, origin: str, reporter: Buil
 
 def copy_from_context(stage: RunningStage, origin: str) -> BuildContext | str | None:
     """Return the context that `--from` refers to, or None for a stage or an image."""
-    return stage.build.request.contexts.get(origin) if origin else stage.context
+    if not origin:
+        return stage.context
+    if find_stage_number(stage.build.plan.all_stages, origin, stage.stage.number) is not None:
+        return stage.build.request.contexts.get(origin)
+    return stage.build.request.find_image_context(origin)
 
 
 async def copy_from_content_id(stage: RunningStage, origin: str, reporter: BuildStepReporter) -> str:

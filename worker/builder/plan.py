@@ -121,6 +121,7 @@ def _global_args(
     expander: VariableExpander,
 ) -> dict[str, str]:
     values = dict(automatic)
+    values |= {name: value for name, value in args.items() if name in automatic and value is not None}
     for declaration in declarations:
         for name, default in declaration.pairs:
             override = args.get(name)
@@ -154,6 +155,10 @@ def _make_stage(
         raise dockerfile_parse_error(
             start.line, f"base name ({start.image}) expands to {image!r}: set its variable with an ARG before FROM"
         )
+    if start.name in contexts and image not in contexts:
+        # The context replaces the stage. `FROM app AS app` extends it instead: `shoal up` passes other services' images this way.
+        image = start.name
+        rest = []
     base_stage = (
         None if image in contexts else find_stage_number(earlier, image, number) if not image.isdigit() else None
     )

@@ -17,7 +17,8 @@ from common.errors import InvalidArgument, NotFound
 from common.notation.units import parse_bytes
 from worker.builder.build_state import RunningStage
 from worker.builder.copystep import copy_from_content_id, copy_from_context, open_copy_from_source
-from worker.builder.dockerfile.instructions import RunMount
+from worker.builder.dockerfile.flags import parse_run_mount
+from worker.builder.dockerfile.instructions import DeferredRunMount, RunMount
 from worker.builder.files.job_types import CopySourcesJob, DigestSourcesJob, SourcePattern
 from worker.builder.reporter import BuildStepReporter
 from worker.builder.sshmount import serve_ssh_agent
@@ -53,8 +54,8 @@ class RunStepMounts:
         return [[msgspec.to_builtins(spec), await self._content_key(spec, reporter)] for spec in self._mounts]
 
     async def _content_key(self, spec: RunMount, reporter: BuildStepReporter) -> str:
-        """Return a digest of a bind mount's content, or the origin's identity if a whole stage or image is mounted."""
-        if spec.kind != "bind":
+        """Return a digest of the files that a mount starts with, or the origin's identity if a whole stage or image is mounted."""
+        if spec.kind != "bind" and not spec.origin:
             return ""
         identity = await copy_from_content_id(self._stage, spec.origin, reporter)
         if not identity:
@@ -69,23 +70,26 @@ class RunStepMounts:
     async def _digest(self, spec: RunMount, reporter: BuildStepReporter) -> str:
         build = self._stage.build
         async with open_copy_from_source(self._stage, spec.origin, reporter) as root:
-            source: SourcePattern = {"root": str(root), "pattern": spec.source or "/"}
+            source: SourcePattern = {"root": str(root), "pattern": spec.source or "/", "literal": True}
             result = await build.helpers.run(DigestSourcesJob(do="digest", sources=[source], owners=True))
         return str(result["digest"])
 
     async def prepare(self, work_dir: Path, reporter: BuildStepReporter, stack: AsyncExitStack) -> PreparedRunMounts:
         """Set up all mounts until `stack` closes. `work_dir` is the step's private directory."""
         prepared = PreparedRunMounts()
+        caches = await self._acquire_caches(work_dir, reporter, stack)
         stack.callback(unmount_subpaths, work_dir)
         for number, spec in enumerate(self._mounts):
             if spec.kind == "bind":
                 await self._add_bind(spec, work_dir, number, reporter, stack, prepared)
             elif spec.kind == "cache":
-                await self._add_cache(spec, work_dir, number, reporter, stack, prepared)
+                subpath = msgspec.structs.replace(spec, source="") if spec.origin else spec
+                self._mount_subpath(subpath, caches[spec], work_dir, number, prepared, read_only=bool(spec.read_only))
             elif spec.kind == "tmpfs":
                 _add_tmpfs(spec, prepared)
         await self._add_secrets(work_dir, stack, prepared)
         await self._add_ssh_agents(work_dir, stack, prepared)
+        prepared.mounts.sort(key=lambda each: each["destination"])  # a parent would hide an earlier mount below it
         return prepared
 
     async def _add_bind(
@@ -103,23 +107,43 @@ class RunStepMounts:
             root = await stack.enter_async_context(build.components.overlays.writable_view(root))
         self._mount_subpath(spec, root, work_dir, number, prepared, read_only=spec.read_only is not False)
 
-    async def _add_cache(
-        self,
-        spec: RunMount,
-        work_dir: Path,
-        number: int,
-        reporter: BuildStepReporter,
-        stack: AsyncExitStack,
-        prepared: PreparedRunMounts,
-    ) -> None:
-        build, owner = self._stage.build, (int(spec.uid or 0), int(spec.gid or 0))
-        caches = build.components.caches
-        id = build.scope_cache_name(spec.id or spec.target)
-        acquisition = caches.acquire(id, spec.sharing, owner, int(spec.mode or "755", 8))
+    async def _acquire_caches(
+        self, work_dir: Path, reporter: BuildStepReporter, stack: AsyncExitStack
+    ) -> dict[RunMount, Path]:
+        """Return each cache mount's directory. Each cache is acquired once, and in sorted order, so locks cannot deadlock."""
+        by_id: dict[str, list[RunMount]] = {}
+        for spec in self._mounts:
+            if spec.kind == "cache":
+                by_id.setdefault(await self._cache_id(spec, reporter), []).append(spec)
+
+        build = self._stage.build
+        directories: dict[RunMount, Path] = {}
+        for id, specs in sorted(by_id.items()):
+            if self._stage.no_cache and id not in build.used_cache_mounts:
+                build.components.caches.discard_unused(id, work_dir)
+            build.used_cache_mounts.add(id)
+
+            strictest = next((spec for spec in specs if spec.sharing != "shared"), specs[0])
+            directories |= dict.fromkeys(specs, await self._acquire_cache(id, strictest, reporter, stack))
+        return directories
+
+    async def _cache_id(self, spec: RunMount, reporter: BuildStepReporter) -> str:
+        """As in BuildKit, another owner, mode or initial content selects another cache."""
+        id = spec.id or spec.target
+        if spec.uid or spec.gid or spec.mode:
+            id += f" (owner {int(spec.uid or 0)}:{int(spec.gid or 0)}, mode {int(spec.mode or '755', 8):o})"
+        if spec.origin:
+            id += f" (from {await self._content_key(spec, reporter)})"
+        return self._stage.build.scope_cache_name(id)
+
+    async def _acquire_cache(self, id: str, spec: RunMount, reporter: BuildStepReporter, stack: AsyncExitStack) -> Path:
+        build = self._stage.build
+        owner = (int(spec.uid or 0), int(spec.gid or 0))
+        acquisition = build.components.caches.acquire(id, spec.sharing, owner, int(spec.mode or "755", 8))
         root, is_new = await stack.enter_async_context(acquisition)
         if is_new and spec.origin:
             async with open_copy_from_source(self._stage, spec.origin, reporter) as seed:
-                source: SourcePattern = {"root": str(seed), "pattern": spec.source or "/"}
+                source: SourcePattern = {"root": str(seed), "pattern": spec.source or "/", "literal": True}
                 await build.helpers.run(
                     CopySourcesJob(
                         do="copy",
@@ -132,8 +156,7 @@ class RunStepMounts:
                         unpack=False,
                     )
                 )
-        effective = spec if not spec.origin else msgspec.structs.replace(spec, source="")
-        self._mount_subpath(effective, root, work_dir, number, prepared, read_only=bool(spec.read_only))
+        return root
 
     def _mount_subpath(
         self, spec: RunMount, root: Path, work_dir: Path, number: int, prepared: PreparedRunMounts, *, read_only: bool
@@ -201,7 +224,7 @@ class RunStepMounts:
 
 def _add_tmpfs(spec: RunMount, prepared: PreparedRunMounts) -> None:
     size = [f"size={_tmpfs_size(spec.size)}"] if spec.size else []
-    options = ["nosuid", "nodev", "noexec", "mode=1777", *size]
+    options = ["nosuid", "nodev", "ro" if spec.read_only else "rw", "mode=1777", *size]
     prepared.mounts.append({"destination": spec.target, "type": "tmpfs", "source": "tmpfs", "options": options})
     prepared.targets.append((spec.target, True))
 
@@ -215,6 +238,10 @@ def _tmpfs_size(text: str) -> int:
 
 def _expand_mount(stage: RunningStage, spec: RunMount) -> RunMount:
     state = stage.state
+    if isinstance(spec, DeferredRunMount):
+        spec = parse_run_mount(spec.text, state.expand)
+    if spec.env:
+        spec = msgspec.structs.replace(spec, env=state.expand(spec.env))
     texts = {name: state.expand(getattr(spec, name)) for name in ("source", "id", "mode", "uid", "gid", "size")}
     has_default = spec.kind in ("secret", "ssh")  # these kinds have a default target
     target = "" if has_default and not spec.target else state.resolve_path(state.expand(spec.target)).rstrip("/")

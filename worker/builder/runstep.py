@@ -10,11 +10,11 @@ from pathlib import Path
 import msgspec
 
 from worker.builder.base import BuildFailed
-from worker.builder.build_state import RunningStage, build_step_cache_key
+from worker.builder.build_state import RunningStage
 from worker.builder.confinement import confine_network
 from worker.builder.container import RunStepCommand, build_host_config
 from worker.builder.dockerfile import instructions as ins
-from worker.builder.dockerfile.lines import parse_heredoc_marker, split_words
+from worker.builder.dockerfile.lines import join_heredoc_markers, parse_heredoc_marker, split_words
 from worker.builder.files.job_types import CreateMountPointsJob, CreateWorkdirJob, RemoveMountPointsJob
 from worker.builder.memory_limit import explain_exit_code
 from worker.builder.overlays import BuildStepOverlay
@@ -23,6 +23,7 @@ from worker.builder.run_recorder import RunRecorder
 from worker.builder.runmounts import PreparedRunMounts, RunStepMounts
 from worker.builder.sandboxes import HOSTNAME
 from worker.builder.snapshot import BuildSnapshot
+from worker.builder.step_identity import StepIdentity
 from worker.runtime.syscalls import open_in_root
 
 _SCRIPT_DIR = "/dev/pipes"  # where a heredoc with a shebang is mounted
@@ -47,11 +48,12 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
         script.argv, script.body.decode("utf-8", "surrogateescape"), env, state.config.working_dir, state.config.user,
         network, list(build.request.extra_hosts), await mounts.cache_key_parts(reporter),
     ]  # fmt: skip
-    text = " ".join([*_history_args(state.build_args()), *script.argv])
-    reads_files = bool(script.body) or any(mount.kind == "bind" for mount in instr.mounts)
-    if build.request.collectible and (reads_files or build.request.extra_hosts):
-        # A service's image is the cache of its next build, which compares only the history.
-        text += f" # inputs:{build_step_cache_key('run', '', inputs)}"
+    step = StepIdentity(
+        kind="run",
+        inputs=(inputs,),
+        history=" ".join([*_history_args(state.build_args()), *script.argv]),
+        needs_buildkit=bool(instr.mounts or instr.network or instr.heredocs),
+    )
 
     with RunRecorder(stage, reporter, script.argv, network) as recorder:
 
@@ -66,7 +68,7 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
                     raise BuildFailed(f"The command '{command}' returned a non-zero code: {code}{cause}", code)
                 return commit(overlay.upper if any(overlay.upper.iterdir()) else None)
 
-        await stage.run_with_cache(reporter, build.cache_key("run", stage.identity, inputs), text, execute)
+        await stage.run_with_cache(reporter, step, execute)
         await recorder.keep_container(0)
 
 
@@ -150,7 +152,7 @@ def _make_script(stage: RunningStage, instr: ins.Run) -> _Script:
         return _Script(stage.state.command_argv(instr.command))
     line = instr.command.words[0]
     first = instr.heredocs[0]
-    if parse_heredoc_marker(line) and len(split_words(line, stage.state.escape)) == 1:
+    if parse_heredoc_marker(line) and len(join_heredoc_markers(split_words(line, stage.state.escape))) == 1:
         if first.data.lstrip("\t" if first.chomp else "").startswith("#!"):
             return _Script([f"{_SCRIPT_DIR}/{first.name}"], first.content.encode("utf-8", "surrogateescape"))
         return _Script([*stage.state.shell(), first.content])

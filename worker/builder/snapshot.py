@@ -22,6 +22,7 @@ class BuildSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     key: str
+    step_key: str = ""  # what an image records for this step; `key` adds the parent snapshot and the cache's scope
     parent: str = ""
     base: tuple[str, ...] = ()
     link: str = ""

@@ -109,10 +109,12 @@ class BuildSnapshotStore:
         self._dirty.add(snapshot.id)
         return updated
 
-    def commit(self, upper: Path | None, key: str, stack: LayerStack, description: str) -> BuildSnapshot:
+    def commit(
+        self, upper: Path | None, key: str, stack: LayerStack, description: str, step_key: str = ""
+    ) -> BuildSnapshot:
         """Store a step's changes on top of `stack` by renaming `upper` into the cache. None means no changes."""
         link = self._layers.new_link_name() if upper else ""
-        snapshot = self._new_snapshot(key, stack, description, link=link, size=-1 if upper else 0)
+        snapshot = self._new_snapshot(key, stack, description, step_key, link=link, size=-1 if upper else 0)
         with translate_disk_full("the build cache"):
             self._layout.snapshot_dir(snapshot.id).mkdir(mode=0o711)
             if upper:
@@ -120,19 +122,30 @@ class BuildSnapshotStore:
                 self._link(snapshot)
         return self._add(snapshot)
 
-    def commit_layer(self, chain: str, key: str, stack: LayerStack, description: str) -> BuildSnapshot:
+    def commit_layer(
+        self, chain: str, key: str, stack: LayerStack, description: str, step_key: str = ""
+    ) -> BuildSnapshot:
         """Store an existing image layer as a step's changes on top of `stack`."""
-        snapshot = self._new_snapshot(key, stack, description, chain=chain, size=self._layers.get(chain).size)
+        snapshot = self._new_snapshot(key, stack, description, step_key, chain=chain, size=self._layers.get(chain).size)
         self._layout.snapshot_dir(snapshot.id).mkdir(mode=0o711)
         return self._add(snapshot)
 
     def _new_snapshot(
-        self, key: str, stack: LayerStack, description: str, *, size: int, link: str = "", chain: str = ""
+        self,
+        key: str,
+        stack: LayerStack,
+        description: str,
+        step_key: str,
+        *,
+        size: int,
+        link: str = "",
+        chain: str = "",
     ) -> BuildSnapshot:
         now = _now()
         return BuildSnapshot(
             id=random_object_id(),
             key=key,
+            step_key=step_key,
             parent=stack.snapshots[-1] if stack.snapshots else "",
             base=() if stack.snapshots else stack.base,
             link=link,

@@ -5,16 +5,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from common.errors import InvalidArgument, ShoalError
+from common.errors import NotFound, ShoalError
 from common.model.container import ContainerConfig
 from worker.builder import copystep, runstep
 from worker.builder.base import BuildContext, BuildFailed, BuildStep
 from worker.builder.build_state import BuildStageResult, RunningBuild, StepExecutor, build_step_cache_key
-from worker.builder.cachefrom import CacheFromImages
+from worker.builder.cachefrom import CacheFromImages, ImageStep
 from worker.builder.dockerfile import instructions as ins
 from worker.builder.dockerfile.instructions import Instruction
 from worker.builder.dockerfile.lines import split_dockerfile_lines
@@ -23,6 +24,7 @@ from worker.builder.plan import SCRATCH, BuildStage, find_stage_number, from_fla
 from worker.builder.reporter import BuildStepReporter
 from worker.builder.snapshot import BuildSnapshot, LayerStack
 from worker.builder.stagestate import BuildStageState
+from worker.builder.step_identity import StepIdentity
 from worker.images.config import ImageConfig, RootFS
 from worker.images.distribution import platforms
 
@@ -40,8 +42,9 @@ class BuildStageRunner:
         self.state = BuildStageState(ContainerConfig(), build.args, build.plan.args, build.plan.escape)
         self._history: list[tuple[str, BuildSnapshot | None]] = []
         self._config_digest_cache: tuple[ContainerConfig | None, str] = None, ""
-        self._cache_from = CacheFromImages()
-        self._no_cache = build.request.no_cache or stage.name in build.request.no_cache_filter
+        self._cache_from = CacheFromImages(build)
+        self._step_key = ""
+        self.no_cache = build.request.no_cache or stage.name in build.request.no_cache_filter
 
     async def run(self) -> BuildStageResult:
         reporter = self.build.reporter
@@ -63,24 +66,28 @@ class BuildStageRunner:
             identity=self.identity,
             history=(*base.history, *self._history),
             reused_image="" if self._history else base.reused_image,
+            step_key=self._step_key,
         )
 
     async def _run_from(self, reporter: BuildStepReporter) -> None:
         self._base_result = base = await self._resolve_base(reporter)
         self.stack, self.identity = base.stack, base.identity
         self.state.inherit_from(base.image, base.args)
-        await self._cache_from.load_candidates(self.build, base, reporter)
+        self._step_key = base.step_key or base.identity
+        await self._cache_from.load_candidates(base, reporter)
+
+        name = self.stage.base
+        if isinstance(name, str) and isinstance(self.build.request.find_image_context(name), BuildContext):
+            start = self.stage.from_instruction
+            copy = ins.Copy(text=start.text, line=start.line, sources=("/",), destination="/", origin=name)
+            await copystep.run_copy_instruction(self, reporter, copy)
 
     async def _resolve_base(self, reporter: BuildStepReporter) -> BuildStageResult:
         base, platform = self.stage.base, self.stage.platform or self.build.request.platform
         if isinstance(base, int):
             return await self.build.wait_for_stage(base)
-        named = self.build.request.contexts.get(base)
-        if isinstance(named, BuildContext):
-            raise InvalidArgument(
-                f"cannot use a directory context as a base image: use FROM scratch and COPY --from={base}"
-            )
-        if base == SCRATCH and named is None:
+        named = self.build.request.find_image_context(base)
+        if isinstance(named, BuildContext) or (base == SCRATCH and named is None):
             target = platforms.parse_platform(platform) if platform else platforms.host_platform()
             image = ImageConfig(
                 os=target.os, architecture=target.architecture, variant=target.variant, rootfs=RootFS(),
@@ -146,8 +153,8 @@ class BuildStageRunner:
             self.build.components.digests,
             self.build.cache_key("config", self.identity, text, self._config_digest()),
         )
-        chain = self._cache_from.match_step(text)
-        if self._can_use_cache(chain) and (key in cache or chain is not None):
+        matches = self._cache_from.follow_history(text)
+        if self._can_use_cache(matches) and (key in cache or matches):
             reporter.report_cached()
         cache[key] = {}
 
@@ -166,46 +173,67 @@ class BuildStageRunner:
             self.stack = LayerStack(self.stack.base, (*self.stack.snapshots, snapshot.id))
             self.identity = snapshot.id
 
-    async def run_with_cache(self, reporter: BuildStepReporter, key: str, text: str, execute: StepExecutor) -> None:
-        """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `execute`."""
+    async def run_with_cache(self, reporter: BuildStepReporter, step: StepIdentity, execute: StepExecutor) -> None:
+        """Apply a step's result, taken from the cache, from a --cache-from image, or by calling `execute`.
+
+        A result must have the step's key, and lie on the same files, because a repeated RUN can produce other files.
+        """
+        if self.build.replays_old_cache:
+            self._replay_step(reporter, step)
+            return
+
         components = self.build.components
+        self._step_key = build_step_cache_key(step.kind, self._step_key, *step.key_parts)
+        key = self.build.cache_key("step", self.identity, self._step_key)
+
+        def commit(upper: Path | None) -> BuildSnapshot:
+            created = components.snapshots.commit(upper, key, self.stack, step.history, self._step_key)
+            return self.build.pin_snapshot(created)
+
         async with components.step_locks[key]:
-            if (snapshot := self._find_cached(key, text)) is not None:
+            if (snapshot := self._find_cached(key, step)) is not None:
                 self.build.pin_snapshot(snapshot)
                 reporter.report_cached()
             else:
-                snapshot = await execute(
-                    lambda upper: self.build.pin_snapshot(components.snapshots.commit(upper, key, self.stack, text))
-                )
-        self.append_history(text, snapshot)
+                snapshot = await execute(commit)
+        self.append_history(step.history, snapshot)
 
-    def _can_use_cache(self, chain: str | None) -> bool:
-        """Return whether the local cache may be used for a step. `chain` is the step's match in a --cache-from image."""
-        return not self._no_cache and (chain is not None or not self.build.request.cache_from_only)
+    def _replay_step(self, reporter: BuildStepReporter, step: StepIdentity) -> None:
+        snapshots = self.build.components.snapshots
+        snapshot = snapshots.find(self.build.cache_key(step.kind, self.identity, *step.inputs))
+        if snapshot is None:
+            raise NotFound("the step is not in the previous release's cache")
+        reporter.report_cached()
+        self.append_history(step.history, self.build.pin_snapshot(snapshots.record_hit(snapshot)))
 
-    def _find_cached(self, key: str, text: str) -> BuildSnapshot | None:
-        chain, snapshots = self._cache_from.match_step(text), self.build.components.snapshots
-        if not self._can_use_cache(chain):
+    def _can_use_cache(self, matches: list[ImageStep]) -> bool:
+        """Return whether the local cache may be used for a step that has these matches in --cache-from images."""
+        request = self.build.request
+        if request.is_classic and request.cache_from and not matches:
+            return False
+        return not self.no_cache
+
+    def _find_cached(self, key: str, step: StepIdentity) -> BuildSnapshot | None:
+        snapshots = self.build.components.snapshots
+        matches = self._cache_from.match_step(step, self._step_key)
+        if not self._can_use_cache(matches):
             return None
         if snapshot := snapshots.find(key):
             return snapshots.record_hit(snapshot)
-        if chain is None:
-            return None
-        return self._import_step(chain, key, text)
+        for match in matches:
+            if match.parent == self._top_chain():
+                return self._import_step(match, key, step.history)
+        return None
 
-    def _import_step(self, chain: str, key: str, text: str) -> BuildSnapshot | None:
-        """Take a step's result from a --cache-from image, unless the preceding steps produced other layers than the image's."""
+    def _import_step(self, match: ImageStep, local_key: str, text: str) -> BuildSnapshot:
+        """Store an image's result where builds without that image cannot find it, because an image can claim any key."""
         snapshots = self.build.components.snapshots
-        if chain and self.build.components.images.components.layers.get(chain).parent != self._top_chain():
-            return None
-        if self.build.request.collectible:
-            # A stack's deploy users can push its cache image, so builds without that image must not find the result.
-            key = self.build.cache_key("imported", key, chain)
-            if snapshot := snapshots.find(key):
-                return snapshots.record_hit(snapshot)
-        if chain:
-            return snapshots.commit_layer(chain, key, self.stack, text)
-        return snapshots.commit(None, key, self.stack, text)
+        key = self.build.cache_key("imported", local_key, match.chain, match.key)
+        if snapshot := snapshots.find(key):
+            return snapshots.record_hit(snapshot)
+        if match.chain:
+            return snapshots.commit_layer(match.chain, key, self.stack, text, match.key)
+        return snapshots.commit(None, key, self.stack, text, match.key)
 
     def _top_chain(self) -> str | None:
         """Return the chain ID of the files so far, "" if there are none, or None if they are not a layer yet."""
@@ -235,7 +263,7 @@ def _annotate_errors(instr: Instruction) -> Iterator[None]:
 async def run_stages(build: RunningBuild, save_image: Callable[[BuildStage], Coroutine[Any, Any, None]]) -> None:
     """Run all stages concurrently, each waiting for those it reads from. Raises the error of the first stage that fails.
 
-    `save_image` creates an image from a non-target stage, if the request sets `every_stage`.
+    `save_image` creates an image from a non-target stage, in a classic build.
     """
     try:
         async with asyncio.TaskGroup() as group:
@@ -247,7 +275,7 @@ async def run_stages(build: RunningBuild, save_image: Callable[[BuildStage], Cor
                     group.create_task(_try_unneeded_stage(build, stage, save_image))
                     return
                 build.stages[stage.number] = group.create_task(run, name=f"stage {stage.label}")
-                if build.request.every_stage and stage.number != build.plan.target.number:
+                if build.request.is_classic and stage.number != build.plan.target.number:
                     group.create_task(save_image(stage))
 
             for stage in build.plan.stages:

@@ -33,6 +33,7 @@ class ImageHistoryEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only
     author: str = ""
     comment: str = ""
     empty_layer: bool = False
+    step_key: str = msgspec.field(default="", name="shoal.step_key")  # see worker/builder/cachefrom.py
 
 
 class RootFS(msgspec.Struct, frozen=True, kw_only=True):

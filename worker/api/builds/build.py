@@ -458,7 +458,6 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
     if query.get("version", "1") not in ("1", "2", ""):
         raise Unsupported(f"unsupported builder version {query['version']!r}: use 1 (classic) or 2 (BuildKit)")
     cache_from = tuple(_parse_optional_json(query.get("cachefrom"), list[str], []))
-    classic = _is_classic(request)
     return BuildRequest(
         dockerfile="",
         dockerfile_name=query.get("dockerfile") or "Dockerfile",
@@ -472,8 +471,7 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
         pull=http.query_bool(request, "pull"),
         network=query.get("networkmode") or "default",
         cache_from=cache_from,
-        cache_from_only=bool(cache_from) and classic,
-        every_stage=classic,
+        is_classic=_is_classic(request),
         extra_hosts=tuple(host for text in query.getall("extrahosts", []) for host in text.split(",") if host),
         resources=_parse_resources(request),
         shm_size=http.query_int(request, "shmsize") or 0,

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from common.errors import InvalidArgument
 from common.text.booleans import parse_bool
 from common.text.suggest import closest_match
-from worker.builder.dockerfile.instructions import RunMount
+from worker.builder.dockerfile.instructions import DeferredRunMount, RunMount
 from worker.builder.dockerfile.lines import split_words
 
 _ALIASES = {"src": "source", "dst": "target", "destination": "target", "ro": "readonly", "rw": "readwrite"}
@@ -21,6 +21,7 @@ _KEYS_BY_MOUNT_TYPE = {
     "ssh": _COMMON_KEYS | _OWNERSHIP_KEYS | {"required"},
 }
 _BOOLEAN_KEYS = ("readonly", "readwrite", "required")
+_ENUMERATED_KEYS = ("type", "sharing", *_BOOLEAN_KEYS)
 
 
 class InstructionFlags:
@@ -88,7 +89,8 @@ def _unquote(word: str, escape: str) -> str:
     return result
 
 
-def parse_run_mount(text: str) -> RunMount:
+def parse_run_mount(text: str, expand: Callable[[str], str] | None = None) -> RunMount:
+    """Parse a mount. `expand` resolves variables in the options that have a fixed set of values."""
     options: dict[str, str | None] = {}
     for field in _split_fields(text):
         name, equals, value = field.partition("=")
@@ -96,6 +98,13 @@ def parse_run_mount(text: str) -> RunMount:
         if not equals and name not in _BOOLEAN_KEYS:
             raise InvalidArgument(f"invalid field '{field}' must be a key=value pair in --mount={text}")
         options[name] = value if equals else None
+
+    for name in _ENUMERATED_KEYS:
+        if "$" in (value := options.get(name) or ""):
+            if expand is None:
+                return DeferredRunMount(text=text, origin=options.get("from") or "")
+            options[name] = expand(value)
+
     kind = (options.get("type") or "bind").lower()
     if kind not in _KEYS_BY_MOUNT_TYPE:
         raise InvalidArgument(f"unsupported mount type {kind!r}: use bind, cache, tmpfs, secret or ssh")

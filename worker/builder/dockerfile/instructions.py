@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from worker.builder.dockerfile.lines import Heredoc
+from worker.builder.dockerfile.lines import Heredoc, parse_heredoc_marker
 
 
 class Instruction(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,6 +62,12 @@ class RunMount(msgspec.Struct, frozen=True, kw_only=True):
     size: str = ""
 
 
+class DeferredRunMount(RunMount, frozen=True, kw_only=True):
+    """A mount whose `text` cannot be validated before its variables are known. Until then, it counts as a bind mount."""
+
+    text: str
+
+
 class Run(Instruction, frozen=True, kw_only=True):
     command: Command
     mounts: tuple[RunMount, ...] = ()
@@ -87,7 +93,8 @@ class Copy(Instruction, frozen=True, kw_only=True):
     heredocs: tuple[Heredoc, ...] = ()
 
     def find_heredoc(self, source: str) -> Heredoc | None:
-        name = source.lstrip("<-").strip("'\"") if source.startswith("<<") else ""
+        marker = parse_heredoc_marker(source)
+        name = marker.name if marker else ""
         return {document.name: document for document in self.heredocs}.get(name)
 
 

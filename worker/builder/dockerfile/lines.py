@@ -14,7 +14,8 @@ from common.errors import InvalidArgument
 from common.limits import MAX_DOCKERFILE_LINES
 
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*")
-_HEREDOC = re.compile(r"(\d*)<<(-?)([^<]*)")
+_HEREDOC = re.compile(r"(\d*)<<(-?)\s*([^<]*)")
+_HEREDOC_OPERATOR = re.compile(r"\d*<<-?")
 _HEREDOC_KEYWORDS = ("RUN", "COPY", "ADD")
 
 
@@ -121,33 +122,45 @@ def _split_keyword(text: str, number: int) -> DockerfileLine:
 def _read_heredocs(
     line: DockerfileLine, lines: Sequence[str], position: int, escape: str
 ) -> tuple[DockerfileLine, int]:
-    markers = list(_heredoc_markers(line, escape))
     heredocs = []
-    for heredoc in markers:
-        body: list[str] = []
-        while position < len(lines):
-            text = lines[position]
-            position += 1
-            if (text.lstrip("\t") if heredoc.chomp else text) == heredoc.name:
-                break
-            body.append(text + "\n")
-        else:
+    for word, heredoc in _heredoc_markers(line, escape):
+        end = _find_delimiter(heredoc, lines, position)
+        if end is not None:
+            data = "".join(f"{text}\n" for text in lines[position:end])
+            heredocs.append(msgspec.structs.replace(heredoc, data=data))
+            position = end + 1
+        elif not _HEREDOC_OPERATOR.fullmatch(word.split()[0]):  # with a space, it can be a shift: $((1 << 4))
             raise dockerfile_parse_error(
                 line.number, f"unterminated heredoc: missing closing delimiter {heredoc.name!r}"
             )
-        heredocs.append(msgspec.structs.replace(heredoc, data="".join(body)))
     return msgspec.structs.replace(line, heredocs=tuple(heredocs)), position
 
 
-def _heredoc_markers(line: DockerfileLine, escape: str) -> Iterator[Heredoc]:
+def _find_delimiter(heredoc: Heredoc, lines: Sequence[str], start: int) -> int | None:
+    indentation = "\t" if heredoc.chomp else ""
+    return next((index for index in range(start, len(lines)) if lines[index].lstrip(indentation) == heredoc.name), None)
+
+
+def _heredoc_markers(line: DockerfileLine, escape: str) -> Iterator[tuple[str, Heredoc]]:
     keyword, rest = line.keyword, line.rest
     if keyword == "ONBUILD":
         parts = rest.split(None, 1)
         keyword, rest = parts[0].upper() if parts else "", parts[1] if len(parts) > 1 else ""
     if keyword in _HEREDOC_KEYWORDS and "<<" in rest and not rest.startswith("["):
-        for word in split_words(rest, escape):
+        for word in join_heredoc_markers(split_words(rest, escape)):
             if heredoc := parse_heredoc_marker(word):
-                yield heredoc
+                yield word, heredoc
+
+
+def join_heredoc_markers(words: Sequence[str]) -> list[str]:
+    """Join each lone "<<" with the delimiter that follows it."""
+    joined: list[str] = []
+    for word in words:
+        if joined and _HEREDOC_OPERATOR.fullmatch(joined[-1]):
+            joined[-1] += f" {word}"
+        else:
+            joined.append(word)
+    return joined
 
 
 def parse_heredoc_marker(word: str) -> Heredoc | None:

@@ -19,6 +19,7 @@ from worker.builder.dockerfile.lines import (
     DockerfileLine,
     ParserDirectives,
     dockerfile_parse_error,
+    join_heredoc_markers,
     split_dockerfile_lines,
 )
 
@@ -35,6 +36,10 @@ _HEALTHCHECK_DURATIONS = {
 class Dockerfile(msgspec.Struct, frozen=True):
     directives: ParserDirectives
     instructions: list[Instruction]
+
+    @property
+    def last_stage_name(self) -> str:
+        return next((each.name for each in reversed(self.instructions) if isinstance(each, ins.From)), "")
 
 
 def parse_dockerfile(text: str) -> Dockerfile:
@@ -138,7 +143,7 @@ def _parse_copy(args: InstructionArgs) -> Instruction:
             raise InvalidArgument("'--from' doesn't support variable expansion, define alias stage instead")
     flags.reject_unknown()
     json_words = args.json_form()
-    words = args.tokens() if json_words is None else json_words
+    words = join_heredoc_markers(args.tokens()) if json_words is None else json_words
     if len(words) < 2:
         raise InvalidArgument(f"{args.line.keyword} requires at least two arguments: the sources and the destination")
     return ins.Copy(

@@ -15,7 +15,7 @@ from worker.builder.files.selection import ResolvedCopySource, resolve_copy_sour
 from worker.builder.files.sources import CopySourceTree, open_source_file
 from worker.builder.files.targets import CopyTarget, resolve_owner
 from worker.images.tar.compression import CHUNK_SIZE, decompress, detect_compression
-from worker.images.tar.extractor import TarExtractOptions, TarExtractor
+from worker.images.tar.extractor import TarExtractOptions, TarExtractor, split_tar_member_name
 from worker.images.tar.tarformat import BLOCK_SIZE, DIRECTORY, HARD_LINK, SYMLINK, TarEntry
 from worker.images.tar.tarread import TarByteReader as Stream
 from worker.images.tar.tarread import read_tar_entries
@@ -34,11 +34,6 @@ def copy_sources(job: CopySourcesJob) -> None:
         root = os.open(job["root"], _DIR_FLAGS | os.O_CLOEXEC)
         stack.callback(os.close, root)
         path = job["target"]
-        several = len(sources) > 1 or len(job["sources"]) > 1
-        if several and not path.endswith("/"):
-            raise InvalidArgument(
-                "When using COPY with more than one source file, the destination must be a directory and end with a /"
-            )
         is_dir = path.endswith("/") or not all(item.copies_source_itself for item in sources)
         copier = _Copier(job, root, CopyTarget(root, path, is_dir=is_dir))
         for item in sources:
@@ -55,7 +50,11 @@ class _Copier:
         self._excluded = IgnoreMatcher(job["exclude"]) if job.get("exclude") else None
 
     def copy_source(self, item: ResolvedCopySource) -> None:
-        if self._job.get("unpack") is not False and not item.source.is_dir and self._unpack(item):
+        unpack = self._job.get("unpack")
+        if unpack is None:
+            unpack = not item.is_download
+        if unpack and not item.source.is_dir and self._unpack(item):
+            self._target.is_directory = True
             return
         name = self._destination(item)
         with self._extractor(self._root, keep_kind=True) as extractor:
@@ -90,8 +89,6 @@ class _Copier:
         fd = open_source_file(item.root, item.source)
         try:
             if not is_archive(fd):
-                if self._job.get("unpack"):
-                    raise InvalidArgument(f"cannot extract {item.basename!r} with --unpack: not a tar archive")
                 return False
             with self._extractor(self._root, keep_kind=True) as extractor:
                 extractor.extract_entries(self._target.missing_directories(self._target.path, self._owner or (0, 0)))
@@ -102,6 +99,7 @@ class _Copier:
                     extractor.extract_entries(
                         (self._adjust_extracted_entry(entry), data)
                         for entry, data in read_tar_entries(Stream(_read_decompressed(fd)))
+                        if split_tar_member_name(entry.name)  # "./" must not change the destination
                     )
                     extractor.set_directory_mtimes()
             finally:
@@ -113,8 +111,6 @@ class _Copier:
     def _adjust_extracted_entry(self, entry: TarEntry) -> TarEntry:
         if self._owner:
             entry = entry._replace(uid=self._owner[0], gid=self._owner[1])
-        if self._mode and entry.type not in (SYMLINK, HARD_LINK):
-            entry = entry._replace(mode=self._mode(entry.mode, entry.type == DIRECTORY))
         return entry
 
 

@@ -7,6 +7,8 @@ class SourcePattern(TypedDict):
     root: str
     pattern: str
     name: NotRequired[str]
+    literal: NotRequired[bool]  # `pattern` has no wildcards
+    download: NotRequired[bool]
 
 
 class SourceSelection(TypedDict):
@@ -26,7 +28,7 @@ class CopySourcesJob(SourceSelection):
     target: str
     owner: str
     mode: str
-    unpack: bool | None  # None unpacks the sources that are archives
+    unpack: bool | None  # whether to extract archives; None extracts all but downloads
 
 
 class CreateWorkdirJob(TypedDict):

@@ -7,9 +7,10 @@ from collections.abc import Callable
 
 from common.errors import InvalidArgument
 
-_CLAUSE = re.compile(r"([ugoa]*)((?:[-+=][rwxXst]*)+)")
-_ACTION = re.compile(r"([-+=])([rwxXst]*)")
+_CLAUSE = re.compile(r"([ugoa]*)((?:[-+=](?:[ugo]|[rwxXst]*))+)")
+_ACTION = re.compile(r"([-+=])([ugo]|[rwxXst]*)")
 _CLASS_MASKS = {"u": 0o4700, "g": 0o2070, "o": 0o1007}
+_CLASS_SHIFTS = {"u": 6, "g": 3, "o": 0}
 _PERMISSION_BITS = {"r": 0o444, "w": 0o222, "x": 0o111, "s": 0o6000, "t": 0o1000}
 
 ModeChange = Callable[[int, bool], int]
@@ -39,7 +40,10 @@ def _apply_clause(mode: int, is_dir: bool, who: str, operator: str, letters: str
     mask = 0o7777 if who in ("", "a") or "a" in who else sum(_CLASS_MASKS[letter] for letter in set(who))
     if "t" in letters:
         mask |= 0o1000
-    bits = sum(_PERMISSION_BITS[letter] for letter in set(letters) - {"X"})
+    if letters in _CLASS_SHIFTS:  # "g=u" copies the permissions of another class
+        bits = (mode >> _CLASS_SHIFTS[letters] & 0o7) * 0o111
+    else:
+        bits = sum(_PERMISSION_BITS[letter] for letter in set(letters) - {"X"})
     if "X" in letters and (is_dir or mode & 0o111):
         bits |= _PERMISSION_BITS["x"]
     bits &= mask

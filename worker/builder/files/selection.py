@@ -23,6 +23,7 @@ class ResolvedCopySource(NamedTuple):
     source: CopySourcePath
     basename: str
     preserved_path: str
+    is_download: bool
 
     @property
     def copies_source_itself(self) -> bool:
@@ -39,11 +40,10 @@ def resolve_copy_sources(job: SourceSelection, stack: ExitStack) -> list[Resolve
         parents = bool(job.get("parents"))
         prefix, pivot, _ = spec["pattern"].partition("/./")
         strip_count = len([part for part in prefix.split("/") if part not in ("", ".")]) if pivot else 0
-        for source in find_copy_sources(root, spec["pattern"], globstar=parents):
+        for source in find_copy_sources(root, spec["pattern"], globstar=parents, literal=spec.get("literal", False)):
             preserved = "/".join(source.path.split("/")[strip_count:]) if parents else ""
-            resolved.append(
-                ResolvedCopySource(root, source, spec.get("name") or os.path.basename(source.path), preserved)
-            )
+            name = spec.get("name") or os.path.basename(source.path)
+            resolved.append(ResolvedCopySource(root, source, name, preserved, spec.get("download", False)))
     return resolved
 
 

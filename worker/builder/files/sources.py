@@ -31,12 +31,14 @@ class CopySourcePath(NamedTuple):
     is_dir: bool
 
 
-def find_copy_sources(root: int, pattern: str, *, globstar: bool = False) -> list[CopySourcePath]:
+def find_copy_sources(
+    root: int, pattern: str, *, globstar: bool = False, literal: bool = False
+) -> list[CopySourcePath]:
     """Return the paths that match. A glob may match nothing, but a missing literal path raises NotFound.
     With `globstar`, "**" matches any number of directories.
     """
     path = "/".join(_normalize_parts(pattern))
-    if not re.search(r"[*?\[\\]", path):
+    if literal or not re.search(r"[*?\[\\]", path):
         return [_stat_source(root, path, pattern)]
     matches = dict.fromkeys(_glob(root, "", path.split("/"), globstar=globstar))
     return [_stat_source(root, match, pattern) for match in matches]
@@ -136,7 +138,7 @@ class CopySourceTree:
     def _walk_children(self, dir_fd: int, path: str) -> Iterator[tuple[TarEntry, DataReader]]:
         for base in sorted(os.listdir(dir_fd)):
             relative = f"{path}/{base}" if path else base
-            if self._excluded and self._excluded.excludes(relative):
+            if self._excluded and self._is_omitted(dir_fd, base, relative, self._excluded):
                 continue
             status = os.stat(base, dir_fd=dir_fd, follow_symlinks=False)
             name = f"{self._name}/{relative}" if self._name else relative
@@ -144,6 +146,18 @@ class CopySourceTree:
                 yield from self._walk_directory(dir_fd, base, name, relative)
             elif not stat.S_ISSOCK(status.st_mode):
                 yield from self._walk_leaf(dir_fd, base, name, status)
+
+    def _is_omitted(self, parent: int, base: str, relative: str, excluded: IgnoreMatcher) -> bool:
+        """Return whether a path is excluded, and no "!" pattern includes anything below it."""
+        if not excluded.excludes(relative):
+            return False
+        if not excluded.may_include_below(relative) or not stat.S_ISDIR(os.lstat(base, dir_fd=parent).st_mode):
+            return True
+        dir_fd = os.open(base, _DIR_FLAGS | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+        try:
+            return all(self._is_omitted(dir_fd, name, f"{relative}/{name}", excluded) for name in os.listdir(dir_fd))
+        finally:
+            os.close(dir_fd)
 
     def _walk_directory(
         self, parent: int, base: str, name: str, relative: str

@@ -22,13 +22,11 @@ _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class CopyTarget:
-    """The destination of a COPY under the descriptor `root`, with links in its parent path resolved."""
+    """The destination of a COPY under the descriptor `root`, with links resolved."""
 
     def __init__(self, root: int, path: str, *, is_dir: bool) -> None:
         self._root = root
-        parent, _, base = path.strip("/").rpartition("/")
-        resolved = resolve_symlinks(root, path) if is_dir else f"{resolve_symlinks(root, parent)}/{base}"
-        self.path = resolved.strip("/")
+        self.path = resolve_symlinks(root, path).strip("/")
         self._existing_stat = self._stat(self.path)
         if self._existing_stat is not None and not stat.S_ISDIR(self._existing_stat.st_mode) and is_dir:
             raise InvalidArgument(f"{path!r} exists and is not a directory")
