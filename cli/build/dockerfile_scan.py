@@ -81,7 +81,7 @@ def _scan_mounts(flags: list[tuple[str, str]]) -> DockerfileReferences:
     for mount in (_parse_mount(value) for name, value in flags if name == "mount"):
         if "from" in mount:
             mounted.images.append(mount["from"])
-        elif mount.get("type", "bind") == "bind":
+        elif mount.get("type", "bind").lower() == "bind" or "$" in mount["type"]:
             mounted.paths.append(mount.get("source") or mount.get("src") or WHOLE_CONTEXT)
     return mounted
 

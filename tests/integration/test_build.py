@@ -318,6 +318,20 @@ def test_add_downloads_url(builds: BuildClient, site: str) -> None:
     assert "responded with status 404" in builds.build_error(f"FROM busybox\nADD {site}/none /x\n")["message"]
 
 
+def test_add_unpacks_only_local_archives(builds: BuildClient, site: str, tmp_path: Path) -> None:
+    (tmp_path / "remote.tar").write_bytes(layer({"packed": b""}))
+    text = f"FROM busybox\nARG site={site}\nADD $site/remote.tar local.tar /x/\n"
+    built = builds.build(text, {"local.tar": layer({"unpacked": b""})})
+    assert builds.run(built, "ls /x") == "remote.tar\nunpacked\n"
+
+
+def test_cached_add_with_checksum_needs_no_download(builds: BuildClient, site: str, tmp_path: Path) -> None:
+    text = f"FROM busybox\nADD --checksum=sha256:{hashlib.sha256(b'fetched').hexdigest()} {site}/file.txt /pinned\n"
+    builds.build(text)
+    (tmp_path / "file.txt").unlink()
+    assert builds.build(text).cached == 1
+
+
 def test_add_clones_git_repository(builds: BuildClient, site: str, tmp_path: Path) -> None:
     directory = tmp_path / "r.git"
     (directory / "sub").mkdir(parents=True)

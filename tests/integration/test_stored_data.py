@@ -67,7 +67,7 @@ def test_containers_from_released_version_are_restored(hosts: tuple[Host, Host])
     assert host.docker("logs", "over") == "stored words\n"
 
 
-def test_images_volumes_and_build_cache_from_released_version_are_usable(hosts: tuple[Host, Host]) -> None:
+def test_images_and_volumes_from_released_version_are_usable(hosts: tuple[Host, Host]) -> None:
     host, _ = hosts
     tags = set(host.docker("images", "--format", "{{.Repository}}:{{.Tag}}").split())
     assert {"tiny:latest", "committed:latest", "localhost:5000/built:1"} <= tags
@@ -80,7 +80,8 @@ def test_images_volumes_and_build_cache_from_released_version_are_usable(hosts: 
     result = subprocess.run(
         [*curl, "-H", "Content-Type: application/x-tar"], input=context, capture_output=True, check=True
     )
-    assert b"Using cache" in result.stdout
+    assert b"Successfully built" in result.stdout
+    assert b"Using cache" not in result.stdout  # results that releases up to 0.6.0 cached may be wrong
 
 
 def test_cluster_state_from_released_version_is_intact(hosts: tuple[Host, Host]) -> None:

@@ -31,4 +31,6 @@ CORRECTIONS: dict[str, Correction] = {
     "pruned-rollback": Correction("Pruning before a rollback", wrong="empty", right="rows"),
     "seeded-reset": Correction("Resets", wrong="rows", right="empty"),
     "stopped-database": Correction("Stopped data store", wrong="stopped", right="running"),
+    "stale-import": Correction("Build cache", wrong="old", right="new"),
+    "excluded-file": Correction("BuildKit's results", wrong="code password", right="code"),
 }
