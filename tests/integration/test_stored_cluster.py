@@ -269,10 +269,10 @@ def test_containers_keep_their_files_logs_and_exit_codes(stored: StoredCluster) 
     assert host.docker("wait", "exited") == "137\n"
 
 
-def test_build_uses_the_stored_steps_and_cache_mount(stored: StoredCluster) -> None:
-    assert make_cluster.build_image(stored.manager, "rebuilt", make_cluster.DOCKERFILE).count("Using cache") >= 2
+def test_build_discards_the_stored_steps_and_uses_the_cache_mount(stored: StoredCluster) -> None:
     reader = 'FROM base\nRUN --mount=type=cache,target=/cache ["/file_server", "cat", "/cache/entry"]'
     assert "cached by the release" in make_cluster.build_image(stored.manager, "reader", reader)
+    assert "Using cache" not in make_cluster.build_image(stored.manager, "rebuilt", make_cluster.DOCKERFILE)
 
 
 def test_registry_serves_a_stored_image_to_another_node(recording: Recording, stored: StoredCluster) -> None:

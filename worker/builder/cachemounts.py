@@ -97,10 +97,14 @@ class BuildCacheMounts:
 
     @asynccontextmanager
     async def acquire(
-        self, id: str, sharing: str, owner: tuple[int, int], mode: int, kind: str = CACHE_MOUNT_KIND
+        self, id: str, sharing: str, owner: tuple[int, int], mode: int, kind: str = CACHE_MOUNT_KIND, variant: str = ""
     ) -> AsyncIterator[tuple[Path, bool]]:
-        """Yield the cache's directory and whether it is new. "locked" waits for other users; "private" picks an unused instance."""
-        name = self._unused_name(id, kind) if sharing == "private" else _dir_name(id, 0, kind)
+        """Yield the cache's directory and whether it is new. "locked" waits for other users; "private" picks an unused instance.
+
+        Each `variant` of an ID has its own directories.
+        """
+        key = f"{id}\0{variant}" if variant else id
+        name = self._unused_name(key, kind) if sharing == "private" else _dir_name(key, 0, kind)
         self._refcounts[name] += 1
         try:
             if sharing == "locked":

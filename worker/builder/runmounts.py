@@ -111,35 +111,38 @@ class RunStepMounts:
         self, work_dir: Path, reporter: BuildStepReporter, stack: AsyncExitStack
     ) -> dict[RunMount, Path]:
         """Return each cache mount's directory. Each cache is acquired once, and in sorted order, so locks cannot deadlock."""
-        by_id: dict[str, list[RunMount]] = {}
+        build = self._stage.build
+        by_cache: dict[tuple[str, str], list[RunMount]] = {}
         for spec in self._mounts:
             if spec.kind == "cache":
-                by_id.setdefault(await self._cache_id(spec, reporter), []).append(spec)
+                id = build.scope_cache_name(spec.id or spec.target)
+                by_cache.setdefault((id, await self._cache_variant(spec, reporter)), []).append(spec)
 
-        build = self._stage.build
         directories: dict[RunMount, Path] = {}
-        for id, specs in sorted(by_id.items()):
+        for (id, variant), specs in sorted(by_cache.items()):
             if self._stage.no_cache and id not in build.used_cache_mounts:
                 build.components.caches.discard_unused(id, work_dir)
             build.used_cache_mounts.add(id)
 
             strictest = next((spec for spec in specs if spec.sharing != "shared"), specs[0])
-            directories |= dict.fromkeys(specs, await self._acquire_cache(id, strictest, reporter, stack))
+            directories |= dict.fromkeys(specs, await self._acquire_cache(id, variant, strictest, reporter, stack))
         return directories
 
-    async def _cache_id(self, spec: RunMount, reporter: BuildStepReporter) -> str:
+    async def _cache_variant(self, spec: RunMount, reporter: BuildStepReporter) -> str:
         """As in BuildKit, another owner, mode or initial content selects another cache."""
-        id = spec.id or spec.target
+        variant = await self._content_key(spec, reporter)
         if spec.uid or spec.gid or spec.mode:
-            id += f" (owner {int(spec.uid or 0)}:{int(spec.gid or 0)}, mode {int(spec.mode or '755', 8):o})"
-        if spec.origin:
-            id += f" (from {await self._content_key(spec, reporter)})"
-        return self._stage.build.scope_cache_name(id)
+            variant += f" {int(spec.uid or 0)}:{int(spec.gid or 0)} {int(spec.mode or '755', 8):o}"
+        return variant
 
-    async def _acquire_cache(self, id: str, spec: RunMount, reporter: BuildStepReporter, stack: AsyncExitStack) -> Path:
+    async def _acquire_cache(
+        self, id: str, variant: str, spec: RunMount, reporter: BuildStepReporter, stack: AsyncExitStack
+    ) -> Path:
         build = self._stage.build
         owner = (int(spec.uid or 0), int(spec.gid or 0))
-        acquisition = build.components.caches.acquire(id, spec.sharing, owner, int(spec.mode or "755", 8))
+        acquisition = build.components.caches.acquire(
+            id, spec.sharing, owner, int(spec.mode or "755", 8), variant=variant
+        )
         root, is_new = await stack.enter_async_context(acquisition)
         if is_new and spec.origin:
             async with open_copy_from_source(self._stage, spec.origin, reporter) as seed:
