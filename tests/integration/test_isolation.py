@@ -281,9 +281,9 @@ async def test_antispoofing_rules_follow_container_lifecycle() -> None:
         box = await node.open("box", "net")
         other = await node.open("other")
         await node.networks.connect(other.container_id, static_attachment("net"))
-        rules = [line for line in node.rules().splitlines() if "veth" in line]
+        rules = sorted(line for line in node.rules().splitlines() if "veth" in line)
         await node.restart([box.container_id, other.container_id])
-        assert [line for line in node.rules().splitlines() if "veth" in line] == rules
+        assert sorted(line for line in node.rules().splitlines() if "veth" in line) == rules
         await node.networks.disconnect(other.container_id, "net")
         for sandbox in (box, other):
             await node.networks.close_sandbox(sandbox.container_id)

@@ -1,5 +1,6 @@
 """Tests that different versions of nft produce the same rules in the kernel."""
 
+import re
 import struct
 import subprocess
 from collections.abc import Callable
@@ -117,6 +118,12 @@ def test_two_nft_versions_produce_identical_rules(ruleset: str) -> None:
     )
     assert any(kind == GET_RULES for kind, *_ in default_state)
     assert default_state == other_state
+
+
+@pytest.mark.parametrize("ruleset", RULESETS)
+def test_no_concatenation_has_a_raw_payload(ruleset: str) -> None:
+    """libnftables 1.0.2, as in Ubuntu 22.04, rejects that."""
+    assert not re.search(r"\. @\w+,\d|@\w+,\d+,\d+ \.", RULESETS[ruleset]())
 
 
 def kernel_state_after(apply: Callable[[str], object], text: str) -> list[tuple[object, ...]]:

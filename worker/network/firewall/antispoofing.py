@@ -4,11 +4,14 @@ One bridge-family table in the daemon's namespace holds fixed rules, plus set el
 port. The elements are added before the port comes up and removed after it goes down. Even with raw sockets, a container cannot
 impersonate another one or divert its traffic through ARP, neighbor advertisements or a forged MAC address. Router advertisements,
 VLAN frames and protocols other than ARP and IP are dropped.
+
+A port with IPv6 also has a chain that lists the targets of its neighbor advertisements. A set would need a raw payload in a
+concatenation, which libnftables 1.0.2 rejects.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from ipaddress import IPv6Address
 from typing import NamedTuple
 
@@ -34,7 +37,7 @@ table bridge {name} {{
   set macs {{ type ifname . ether_addr; }}
   set own4 {{ type ifname . ether_addr . ipv4_addr; }}
   set own6 {{ type ifname . ipv6_addr; }}
-  set told6 {{ typeof iifname . @th,64,128; }}
+  map advertisers {{ type ifname : verdict; }}
   map chosen {{ type ifname . ether_addr : ether_addr; }}
   chain prerouting {{
     type filter hook prerouting priority -300; policy accept;
@@ -45,11 +48,15 @@ table bridge {name} {{
   chain container {{
     iifname . ether saddr != @macs drop
     icmpv6 type {{ nd-router-advert, nd-redirect }} drop
-    icmpv6 type nd-neighbor-advert iifname . @th,64,128 != @told6 drop comment "the address that it tells of"
+    icmpv6 type nd-neighbor-advert jump advertisement
     iifname . ip6 saddr @own6 accept
     ip6 saddr :: ip6 daddr ff02::/16 accept comment "asks whether an address is in use, joins groups"
     arp operation {{ request, reply }} iifname . arp saddr ether . arp saddr ip @own4 accept
     arp operation request arp saddr ip 0.0.0.0 accept comment "asks whether an address is in use"
+    drop
+  }}
+  chain advertisement {{
+    iifname vmap @advertisers
     drop
   }}
   chain postrouting {{
@@ -81,11 +88,12 @@ class _SetElement(NamedTuple):
         return [part.packed for part in self.key]
 
 
-def antispoofing_element_commands(name: str, endpoints: Iterable[NetworkEndpoint]) -> str:
+def antispoofing_element_commands(name: str, endpoints: Collection[NetworkEndpoint]) -> str:
     sets: dict[str, list[str]] = {}
     for element in _endpoint_elements(endpoints):
         sets.setdefault(element.set, []).append(element.text)
-    return "".join(f"add element bridge {name} {kind} {{ {', '.join(elements)} }}\n" for kind, elements in sets.items())
+    commands = (f"add element bridge {name} {kind} {{ {', '.join(elements)} }}\n" for kind, elements in sets.items())
+    return "".join(commands) + _add_target_chains_script(name, endpoints)
 
 
 def _endpoint_elements(endpoints: Iterable[NetworkEndpoint]) -> Iterator[_SetElement]:
@@ -103,7 +111,27 @@ def _endpoint_elements(endpoints: Iterable[NetworkEndpoint]) -> Iterator[_SetEle
                 yield _SetElement("own4", (port, mac, _NftValue(str(interface.ip), interface.packed)))
         for address in _ipv6_addresses(endpoint):
             yield _SetElement("own6", (port, _NftValue(str(address), address.packed)))
-            yield _SetElement("told6", (port, _NftValue(f"0x{address.packed.hex()}", address.packed)))
+
+
+def _add_target_chains_script(name: str, endpoints: Iterable[NetworkEndpoint]) -> str:
+    script = ""
+    for endpoint in filter(_ipv6_addresses, endpoints):
+        port = endpoint.host_interface
+        script += f"table bridge {name} {{\n  chain targets_{port} {{\n"
+        for address in _ipv6_addresses(endpoint):
+            script += f"    @th,64,128 0x{address.packed.hex()} return\n"  # the target starts 64 bits into the message
+        script += "    drop\n  }\n}\n"
+        script += f'add element bridge {name} advertisers {{ "{port}" : goto targets_{port} }}\n'
+    return script
+
+
+def _delete_target_chains_script(name: str, endpoints: Iterable[NetworkEndpoint]) -> str:
+    script = ""
+    for endpoint in filter(_ipv6_addresses, endpoints):
+        port = endpoint.host_interface
+        script += f'delete element bridge {name} advertisers {{ "{port}" }}\n'
+        script += f"delete chain bridge {name} targets_{port}\n"
+    return script
 
 
 def _mac_value(text: str) -> _NftValue:
@@ -121,12 +149,12 @@ def _ipv6_addresses(endpoint: NetworkEndpoint) -> list[IPv6Address]:
 
 
 class AntiSpoofing:
-    """Maintains the anti-spoofing table, one transaction per call. Does nothing if the kernel lacks nftables bridge support."""
+    """Maintains the anti-spoofing table. Does nothing if the kernel lacks nftables bridge support."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self._nft = NftContext()
-        # Container starts and stops use netlink directly, because libnftables takes five times as long.
+        # Set elements are changed through netlink directly, because libnftables takes five times as long.
         self._socket = NetlinkSocket(NETLINK_NETFILTER)
         self._endpoints: dict[str, NetworkEndpoint] = {}  # by host interface name
         self._supported = True
@@ -159,6 +187,8 @@ class AntiSpoofing:
                 nf.nft_new_element(nf.BRIDGE, self._name, e.set, e.packed, e.value.packed)
                 for e in _endpoint_elements(new.values())
             )
+            if script := _add_target_chains_script(self._name, new.values()):
+                self._nft.apply(script)
             self._endpoints |= new
 
     def remove(self, endpoints: Iterable[NetworkEndpoint]) -> None:
@@ -168,6 +198,8 @@ class AntiSpoofing:
             self._send(
                 nf.nft_delete_element(nf.BRIDGE, self._name, e.set, e.packed) for e in _endpoint_elements(removed)
             )
+            if script := _delete_target_chains_script(self._name, removed):
+                self._nft.apply(script)
 
     def _send(self, messages: Iterable[NetlinkMessage]) -> None:
         try:
