@@ -369,6 +369,7 @@ class WorkerDaemon:
             reporters=[
                 self._docker_volumes,
                 self._networks.firewall_watcher,
+                self._networks.host_watcher,
                 self._volume_remover,
                 self._backups,
                 self._task_volumes,

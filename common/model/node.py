@@ -85,6 +85,8 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `subnets`, `local_network_subnets`: the subnets of the host, and those of its local networks.
     - `taken_ports`: service ports such as `22/tcp` that host processes use, so the node does not route them to the services.
     - `blocking_firewall_chain`: a chain of the host's own firewall that drops container traffic, if there is one.
+    - `forwarding_error`: why it cannot restore a sysctl that container traffic needs, if it cannot.
+    - `interface_error`: a change of its address or MTU to which it cannot adapt, with the remedy.
     - `known_keys`: the digests of the cluster keys that it holds as a manager.
     - `wireguard`: None if it does not support encrypted networks.
     - `features`: see common/model/feature_gates.py.
@@ -135,6 +137,8 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     local_network_subnets: list[str] = field(name="OwnSubnets", default_factory=list)
     taken_ports: list[str] = []
     blocking_firewall_chain: str = ""
+    forwarding_error: str = ""
+    interface_error: str = ""
     known_keys: list[str] = []
     wireguard: WireGuard | None = field(default=None, name="WireGuard")
     features: list[str] = field(name="TaskFields", default_factory=list)

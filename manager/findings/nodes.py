@@ -51,6 +51,8 @@ def node_findings(view: StoreView, node: Node, addresses: NodeAddressChecker, *,
     if taken := node.description.taken_ports:
         hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
         yield Finding(Kind.PORT_CONFLICT, WARNING, name, describe_port_conflict(view, node, taken), hint)
+    if error := node.description.interface_error:  # the text includes the remedy
+        yield Finding(Kind.ADDRESSES, WARNING, name, error)
     yield from address_findings(node, addresses)
 
 
@@ -66,6 +68,10 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
     if chain := node.description.blocking_firewall_chain:
         text = f"the firewall on this node blocks published ports or outbound connections of containers ({chain})"
         yield Finding(Kind.FIREWALL, WARNING, node_name(node), text, f"run `{SETUP_COMMAND}` there as root")
+    if error := node.description.forwarding_error:
+        text = f"this node cannot restore a sysctl that the traffic of containers needs ({error})"
+        hint = "make /proc/sys writable for shoald, or undo the change in /etc/sysctl.d and run `sysctl --system`"
+        yield Finding(Kind.FIREWALL, WARNING, node_name(node), text, hint)
     if error := node.description.health_port_error:
         hint = "free the port on that node, or choose another one with `shoal web update --health-port PORT`"
         yield Finding(Kind.PORT_CONFLICT, WARNING, node_name(node), f"this node has no health URL: {error}", hint)

@@ -243,7 +243,7 @@ def _ingress_error_keys(node: Node) -> Iterable[str]:
     """Return "true" if the node reports an error of its firewall, its proxy or a route."""
     report = node.description
     has_error = report.blocking_firewall_chain or report.proxy_error or report.route_errors or report.raw_config_errors
-    return ("true",) if has_error or report.health_port_error else ()
+    return ("true",) if has_error or report.health_port_error or report.forwarding_error else ()
 
 
 def placement_node_ids(placement: VolumePlacement) -> Iterable[str]:

@@ -51,3 +51,12 @@ def test_advertised_default_route_survives_enabling_forwarding(machine: Host) ->
     until(is_learned, "the route is learned")
     links.enable_ip_forwarding(ipv6=True)
     assert advertised_route_interfaces() == ["eth0"]
+
+
+def test_first_advertisement_is_accepted_after_enabling_forwarding(machine: Host) -> None:
+    def is_learned() -> bool:
+        send_router_advertisement(machine)
+        return advertised_route_interfaces() == ["eth0"]
+
+    links.enable_ip_forwarding(ipv6=True)
+    until(is_learned, "the route is learned")

@@ -82,6 +82,7 @@ def host_info(settings: DaemonSettings, node_id: str) -> dict[str, Any]:
     """Return the fields of GET /info that depend only on the host and the settings. This runs subprocesses, so call it in a thread."""
     limits = supported_cgroup_limits(cgroup_hierarchies())
     cdi = discover_cdi_devices(settings.cdi_spec_dirs)
+    is_forwarding = Path("/proc/sys/net/ipv4/ip_forward").read_text().strip() != "0"
     tools = [f"{name} {version}" for name, version in tool_versions(settings).items()]
     return {
         "ID": node_id,
@@ -94,7 +95,7 @@ def host_info(settings: DaemonSettings, node_id: str) -> dict[str, Any]:
             "Log": ["json-file", "local", "none", *LOG_DRIVERS],
         },
         **limits,
-        "IPv4Forwarding": True,
+        "IPv4Forwarding": is_forwarding,
         "Debug": settings.log_level == "debug",
         "OomKillDisable": cgroup_hierarchies().version == 1,
         "NFd": len(os.listdir("/proc/self/fd")),
@@ -134,6 +135,7 @@ def host_info(settings: DaemonSettings, node_id: str) -> dict[str, Any]:
         "DefaultAddressPools": _address_pools(settings),
         "Warnings": [
             *(f"WARNING: No {feature} support" for key, feature in LIMIT_DESCRIPTIONS.items() if not limits[key]),
+            *(() if is_forwarding else ("WARNING: IPv4 forwarding is disabled",)),
             *(f"CDI: {note}" for note in cdi.warnings),
         ],
     }

@@ -164,7 +164,11 @@ class NodeMembership:
         return tls_info(self._identity)
 
     def describe(self, node: NodeDescription) -> NodeDescription:
-        return replace(node, certificate_expiry=read_certificate_expiry(self._identity.certificate))
+        return replace(
+            node,
+            certificate_expiry=read_certificate_expiry(self._identity.certificate),
+            interface_error=self._address_error or node.interface_error,
+        )
 
     def cluster_key_digests(self) -> list[str]:
         return self._identity.cluster_key_digests

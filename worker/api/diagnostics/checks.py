@@ -183,7 +183,7 @@ def check_thread_count(running: int, allowed: int) -> Iterator[DoctorFinding]:
 
 
 def check_forwarding(context: NodeCheckContext) -> Iterator[DoctorFinding]:
-    """Check the forwarding sysctls. The daemon sets them at startup, but reloading all sysctls can revert them."""
+    """Check the forwarding sysctls. Reloading all sysctls can revert them, until the daemon restores them."""
     wrong = [
         name for name, expected in links.FORWARDING_SYSCTLS.items() if _sysctl_differs(_PROC / "sys" / name, expected)
     ]

@@ -50,6 +50,7 @@ from worker.network.doctor.encryption import OverlayEncryptionChecks
 from worker.network.doctor.firewall_watcher import HostFirewallWatcher
 from worker.network.doctor.flows import ConntrackFlowChecks
 from worker.network.doctor.foreign_firewalls import ForeignFirewallChecks
+from worker.network.doctor.host_watcher import HostNetworkWatcher
 from worker.network.doctor.interfaces import SandboxInterfaceChecks
 from worker.network.doctor.rules import NftRuleChecks
 from worker.network.firewall.antispoofing import AntiSpoofing
@@ -187,6 +188,9 @@ class LocalNetworkManager:
             ],
         )
         self.firewall_watcher = HostFirewallWatcher(settings, self._catalog, self._firewall, self.doctor, self._threads)
+        self.host_watcher = HostNetworkWatcher(
+            self._catalog, self._bridges, overlays, self._wireguard, self._sandboxes, self._threads, plane.local_node
+        )
         self.build_uplink = BuildUplink(self._catalog, etc, self._threads, self.create)
         self.task_connections = TaskConnections(self._catalog, self._records, self._threads)
         self._stack = AsyncExitStack()
@@ -472,6 +476,7 @@ class LocalNetworkManager:
         async with asyncio.TaskGroup() as group:
             group.create_task(run_with_restarts("network doctor", self.doctor.run), name="network doctor")
             group.create_task(run_with_restarts("firewall watch", watch_for_flush), name="firewall watch")
+            group.create_task(run_with_restarts("host watch", self.host_watcher.run), name="host watch")
 
     async def diagnose(
         self, networks: Sequence[str], *, repair: bool

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import socket
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
@@ -12,11 +13,13 @@ import msgspec
 
 from common.errors import Conflict, InvalidArgument
 from common.host.firewall.config import BRIDGE_GROUP
+from common.net.local_addresses import is_container_interface
 from worker.network.kernel import rtnl
 from worker.network.kernel.netlink import NetlinkSocket
 from worker.network.kernel.rtnl import Interface
 
 _INTERNET_MTU = 1500
+_IPV6_FORWARDING = "net/ipv6/conf/all/forwarding"
 _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
 
 
@@ -32,13 +35,32 @@ def host_netns_path() -> Path:
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 
-def enable_ip_forwarding(*, ipv6: bool) -> None:
+def enable_ip_forwarding(*, ipv6: bool) -> list[str]:
+    """Set the forwarding sysctls, and return the names of those that had another value."""
+    changed = []
     for name, value in FORWARDING_SYSCTLS.items():
         with suppress(FileNotFoundError):
-            set_sysctl(name, value)
+            if set_sysctl(name, value):
+                changed.append(name)
+
     if ipv6:
         _keep_advertised_routes()
-        set_sysctl("net/ipv6/conf/all/forwarding", "1")
+        if read_sysctl(_IPV6_FORWARDING) == "0":
+            _keep_accepting_advertisements()
+            set_sysctl(_IPV6_FORWARDING, "1")
+            changed.append(_IPV6_FORWARDING)
+    return changed
+
+
+def _keep_accepting_advertisements() -> None:
+    """Set accept_ra=2 on the host's interfaces that accept router advertisements. At boot, the first one may be yet to come."""
+    for _, interface in socket.if_nameindex():
+        if is_container_interface(interface) or interface.startswith(("veth", "vx-")):
+            continue
+        prefix = f"net/ipv6/conf/{interface}"
+        with suppress(FileNotFoundError):  # the interface has no IPv6
+            if read_sysctl(f"{prefix}/accept_ra") == "1" and read_sysctl(f"{prefix}/forwarding") == "0":
+                set_sysctl(f"{prefix}/accept_ra", "2")
 
 
 def _keep_advertised_routes() -> None:
@@ -50,7 +72,7 @@ def _keep_advertised_routes() -> None:
         *_, flags, interface = line.split()
         if int(flags, 16) & _RA_DEFAULT_ROUTE_FLAGS == _RA_DEFAULT_ROUTE_FLAGS:
             setting = f"net/ipv6/conf/{interface}/accept_ra"
-            if (Path("/proc/sys") / setting).read_text().strip() == "1":
+            if read_sysctl(setting) == "1":
                 set_sysctl(setting, "2")
 
 
@@ -165,15 +187,22 @@ def underlay_mtu(local: str, *, encrypted: bool) -> int:
     """
     address = ip_address(local)
     with NetlinkSocket() as sock:
-        mtus = {link.index: link.mtu for link in rtnl.list_links(sock)}
-        if owners := [mtus[index] for index, ip in rtnl.list_addresses(sock) if ip == address and index in mtus]:
-            return owners[0]
+        if owners := [index for index, ip in rtnl.list_addresses(sock) if ip == address]:
+            return rtnl.link_mtu(sock, owners[0])
         uplinks = [index for index, gateway in rtnl.default_routes(sock) if gateway.version == address.version]
-    return min(_INTERNET_MTU, mtus.get(uplinks[0], _INTERNET_MTU)) if uplinks and not encrypted else _INTERNET_MTU
+        if encrypted or not uplinks:
+            return _INTERNET_MTU
+        return min(_INTERNET_MTU, rtnl.link_mtu(sock, uplinks[0]))
 
 
-def set_sysctl(name: str, value: str) -> None:
-    """Set a sysctl only if its value differs, because /proc/sys may be read-only on a host that is already configured."""
-    path = Path("/proc/sys") / name
-    if path.read_text().strip() != value:
-        path.write_text(value)
+def read_sysctl(name: str) -> str:
+    with open(f"/proc/sys/{name}", "rb", buffering=0) as file:
+        return file.read().decode().strip()
+
+
+def set_sysctl(name: str, value: str) -> bool:
+    """Set a sysctl and return True only if its value differs: /proc/sys may be read-only on a host that is already configured."""
+    if read_sysctl(name) == value:
+        return False
+    (Path("/proc/sys") / name).write_text(value)
+    return True

@@ -68,10 +68,18 @@ class BridgeManager:
             if network.encrypted != model.encrypted:
                 await self._overlays.remove_tunnel(network)
                 network.model = model
-            if network.index:
-                network.mtu = await self._overlays.compute_mtu(network)
-                await self._threads.run(partial(links.set_interface_mtu, network.options.interface, network.mtu))
-                await self._overlays.sync_tunnel(network)
+            await self._update_mtu(network)
+
+    async def update_mtu(self, network: LiveNetwork) -> None:
+        """Adapt an overlay network's bridge and tunnel to the node's current interface. Idempotent."""
+        async with network.lock:
+            await self._update_mtu(network)
+
+    async def _update_mtu(self, network: LiveNetwork) -> None:
+        if network.index:
+            network.mtu = await self._overlays.compute_mtu(network)
+            await self._threads.run(partial(links.set_interface_mtu, network.options.interface, network.mtu))
+            await self._overlays.sync_tunnel(network)
 
     async def tear_down(self, network: LiveNetwork) -> None:
         """Remove the network's bridge and tunnel. Idempotent."""

@@ -101,7 +101,15 @@ def repair_interfaces(path: Path, specs: Sequence[SandboxInterfaceSpec], routes:
 
 
 def set_endpoint_mtu(path: Path, endpoint: NetworkEndpoint, mtu: int) -> None:
-    """Set the MTU of both ends of a veth pair. Open TCP connections adapt their segment size."""
+    """Set the MTU of both ends of a veth pair. Open TCP connections adapt their segment size.
+
+    The host's end is set last. If it has the MTU, nothing is done, so a container keeps an MTU that it has set itself.
+    """
+    with NetlinkSocket() as host:
+        port = rtnl.get_link(host, endpoint.host_interface)
+    if port is not None and port.mtu == mtu:
+        return
+
     namespaces.run_in_netns(path, partial(set_interface_mtu, endpoint.interface, mtu))
     set_interface_mtu(endpoint.host_interface, mtu)
 

@@ -65,6 +65,7 @@ class WireGuardTunnel:
         self._applied: AppliedWireGuardDevice | None = None
         self._cache_valid = False  # whether `_applied` still matches the device
         self._mtu, self._local_address = 0, ""  # the MTU and the address it was measured for
+        self._is_mtu_stale = False
         self._lock = asyncio.Lock()
         self._wakeup = asyncio.Event()
         file = settings.state / "network" / "wireguard.json"
@@ -178,6 +179,10 @@ class WireGuardTunnel:
         """Distrust the cached state, so that the next `prepare_network` reads the device and reapplies the table."""
         self._cache_valid, self._guarded_networks = False, None
 
+    def invalidate_mtu(self) -> None:
+        """Have the next `prepare_network` measure the node's interface again."""
+        self._is_mtu_stale = True
+
     async def _sync_guard_table(self) -> None:
         networks = frozenset(entry for entry in self._networks.values() if entry[1])
         if networks != self._guarded_networks:
@@ -187,7 +192,8 @@ class WireGuardTunnel:
 
     async def _update_mtu(self) -> None:
         local = self._local_node().data_path
-        if local != self._local_address:
+        if local != self._local_address or self._is_mtu_stale:
+            self._is_mtu_stale = False
             underlay = await self._threads.run(partial(links.underlay_mtu, local, encrypted=True))
             self._mtu, self._local_address = device.mtu_for_underlay(underlay, ip_address(local).version), local
 

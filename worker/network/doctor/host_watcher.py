@@ -1,0 +1,144 @@
+"""Follows the host's forwarding sysctls and the interface that carries overlay traffic, and reports what it cannot repair.
+
+It polls, because the kernel announces no change of the bridge sysctls. No repair restarts a container or needs a manager.
+Choosing another address for the node is up to worker/membership.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
+
+import structlog
+from msgspec.structs import replace
+
+from common.aio.timeouts import sleep_aligned
+from common.errors import ShoalError
+from common.model import NodeDescription
+from common.net.mtu import MIN_IPV6_MTU
+from worker.network.base import LocalNodeInfo
+from worker.network.doctor.foreign_firewalls import list_routed_networks
+from worker.network.kernel import links
+from worker.network.kernel.namespaces import NetnsThreadPool
+from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.live import LiveNetwork
+from worker.network.overlay.bridges import BridgeManager
+from worker.network.overlay.overlays import OverlayTunnels
+from worker.network.sandbox.sandboxes import NetworkSandboxes
+from worker.network.wireguard.tunnel import WireGuardTunnel
+
+POLL_INTERVAL = 4.0  # seconds
+
+log = structlog.get_logger()
+
+
+class _Underlay(NamedTuple):
+    """Holds the facts about the host from which tunnels are derived. Behind NAT, the address is never assigned."""
+
+    address: str
+    is_assigned: bool
+    mtu: int
+
+
+@dataclass(eq=False)
+class HostNetworkWatcher:
+    catalog: NetworkCatalog
+    bridges: BridgeManager
+    overlays: OverlayTunnels
+    wireguard: WireGuardTunnel
+    sandboxes: NetworkSandboxes
+    threads: NetnsThreadPool
+    local_node: Callable[[], LocalNodeInfo]
+
+    def __post_init__(self) -> None:
+        self._applied: _Underlay | None = None
+        self._last_assigned_address = ""
+        self._last_problem = ""
+        self._underlay_error = ""
+        self._forwarding_error = ""
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        interface_error = node.interface_error or self._underlay_error
+        return replace(node, forwarding_error=self._forwarding_error, interface_error=interface_error)
+
+    async def run(self) -> None:
+        while True:
+            await sleep_aligned(POLL_INTERVAL)
+            await self.check()
+
+    async def check(self) -> None:
+        await self._restore_forwarding()
+
+        problem = await self._follow_underlay()
+        # One failure may only be a race with a container's start, or a DHCP renewal.
+        confirmed = problem if self._last_problem else ""
+        if confirmed and confirmed != self._underlay_error:
+            log.warning("overlay networks do not match the host's interface", reason=confirmed)
+        self._underlay_error = confirmed
+        self._last_problem = problem
+
+    async def _restore_forwarding(self) -> None:
+        ipv6 = any(network.index and network.has_ipv6 for network in list_routed_networks(self.catalog))
+        try:
+            restored = await self.threads.run(partial(links.enable_ip_forwarding, ipv6=ipv6))
+        except OSError as error:
+            if not self._forwarding_error:
+                log.error("failed to restore forwarding", error=str(error))
+            self._forwarding_error = f"{error.filename}: {error.strerror}"
+            return
+
+        self._forwarding_error = ""
+        if restored:
+            log.warning("restored sysctls that another process changed", sysctls=restored)
+
+    async def _follow_underlay(self) -> str:
+        """Adapt the overlay networks if the underlay has changed. Return what prevents that, with its remedy, or ""."""
+        address = self.local_node().data_path
+        if not address:
+            return ""
+        underlay = await self.threads.run(partial(_read_underlay, address))
+        if underlay == self._applied:
+            return ""
+
+        self._applied = None
+        if underlay.is_assigned:
+            self._last_assigned_address = address
+        elif address == self._last_assigned_address:  # this is no NAT, so the default route's MTU does not apply
+            return f"this node's address for overlay traffic, {address}, is no longer on any interface: restore it"
+
+        networks = [network for network in self.catalog if network.cluster and network.mode == "bridge"]
+        problem = await self._find_ipv6_conflict(networks, underlay) or await self._update_networks(networks)
+        if not problem:
+            self._applied = underlay
+        return problem
+
+    async def _find_ipv6_conflict(self, networks: list[LiveNetwork], underlay: _Underlay) -> str:
+        """Describe a network whose containers would lose their IPv6 addresses, which is worse than fragmented packets."""
+        for network in networks:
+            if network.index and network.has_ipv6 and await self.overlays.compute_mtu(network) < MIN_IPV6_MTU:
+                return (
+                    f"the MTU of this node's interface, {underlay.mtu}, is too small for IPv6 on network {network.name}: "
+                    "raise it, or recreate the network without IPv6"
+                )
+        return ""
+
+    async def _update_networks(self, networks: list[LiveNetwork]) -> str:
+        """Update every network, and describe the last failure."""
+        self.wireguard.invalidate_mtu()
+        problem = ""
+        for network in networks:
+            try:
+                await self.bridges.update_mtu(network)
+                await self.sandboxes.apply_mtu(network)
+            except (ShoalError, OSError) as error:
+                problem = (
+                    f"failed to adapt network {network.name} to this node's interface ({error}): "
+                    "run `shoal network doctor --repair`"
+                )
+        return problem
+
+
+def _read_underlay(address: str) -> _Underlay:
+    return _Underlay(address, links.has_address(address), links.underlay_mtu(address, encrypted=False))
