@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import gzip
 import struct
+import sys
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -88,8 +89,16 @@ def batch_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
 def compress_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Yield a gzip member per batch. Incompressible batches are stored, because deflating them would limit a fast link."""
     for batch in batch_chunks(chunks):
-        level = _COMPRESSION_LEVEL if _is_compressible(batch) else 0
-        yield gzip.compress(batch, level, mtime=0)
+        yield _compress(batch) if _is_compressible(batch) else gzip.compress(batch, 0, mtime=0)
+
+
+def _compress(batch: bytes) -> bytes:
+    """Use ISA-L where Shoal installs it. It is about three times as fast as zlib, for the same size."""
+    if sys.platform != "linux":
+        return gzip.compress(batch, _COMPRESSION_LEVEL, mtime=0)
+    from isal import isal_zlib
+
+    return isal_zlib.compress(batch, _COMPRESSION_LEVEL, wbits=16 + zlib.MAX_WBITS)
 
 
 def _is_compressible(batch: bytes) -> bool:

@@ -25,6 +25,7 @@ GZIP_LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 PLAIN_LAYER = "application/vnd.oci.image.layer.v1.tar"
 ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
 _MAGIC_LENGTH = 16  # bytes
+_MAX_PENDING_CHUNKS = 4
 
 
 class UnpackedLayer(NamedTuple):
@@ -115,9 +116,24 @@ def unpack_layer(
 
 def pack_layer(plain: Iterator[bytes], blob: Path) -> tuple[str, str, int]:
     """Compress a tar into the new gzip file `blob` and sync it. Return (diff id, digest, blob size)."""
+    from concurrent.futures import Future, ThreadPoolExecutor
+
     writer, digest = BlobWriter(blob), hashlib.sha256()
     compress = _gzip_writer(writer)
-    deque(_tee(_tee(plain, digest.update), compress), maxlen=0)
+
+    def store(chunk: bytes) -> None:
+        digest.update(chunk)
+        compress(chunk)
+
+    # Hashing and compression release the GIL, so they overlap with reading the next files.
+    with ThreadPoolExecutor(1) as thread:
+        pending: deque[Future[None]] = deque()
+        for chunk in plain:
+            pending.append(thread.submit(store, chunk))
+            if len(pending) > _MAX_PENDING_CHUNKS:
+                pending.popleft().result()
+        for future in pending:
+            future.result()
     compress(b"")
     blob_digest = writer.finish()
     return "sha256:" + digest.hexdigest(), blob_digest, writer.size

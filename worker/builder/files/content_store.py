@@ -18,7 +18,6 @@ import stat
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -34,8 +33,6 @@ from common.protocol.content_transfer import (
 from common.protocol.context_transfer import (
     ENTRY_HEADER,
     MAX_LISTING,
-    encode_transfer_chunk,
-    encode_transfer_header,
     encode_transfer_record,
 )
 from common.text.sizes import format_binary_size
@@ -138,10 +135,11 @@ class ContentStore:
 
     def _receive_object(self, source: TarByteReader, digest: bytes, size: int) -> None:
         actual = hashlib.sha256()
-        with open(self._incoming, "wb") as file:
+        with open(self._incoming, "wb", buffering=0) as file:
             for view in source.read_views(size):
                 actual.update(view)
-                file.write(view)
+                while view:
+                    view = view[file.write(view) :]
         if actual.digest()[:DIGEST_SIZE] != digest:
             raise InvalidArgument(f"invalid transfer: a file does not match its digest {digest.hex()}")
         os.rename(self._incoming, self._object_path(digest))
@@ -183,16 +181,13 @@ def check_out_tree(job: CheckOutTreeJob) -> dict[str, Any]:
     listing = b"".join(map(_encode_mirror_entry, entries))
     update = UpdateMirrorJob(do="mirror", folder=job["folder"], client="shoal", now=time.time_ns())
 
-    def read_files(indexes: list[int]) -> Iterator[bytes]:
-        for index in indexes:
+    def read_files(indexes: set[int]) -> Iterator[tuple[int, bytes]]:
+        for index in sorted(indexes):
             for chunk in store.read_content(entries[index]):
-                yield encode_transfer_chunk(index, chunk)
-            yield encode_transfer_chunk(index, b"")
+                yield index, chunk
+            yield index, b""
 
-    result = mirror.update(update, iter([encode_transfer_header(listing, ())]))
-    if changed := result.get("wanted"):
-        result = mirror.update(update, chain([encode_transfer_header(listing, changed)], read_files(changed)))
-    return result
+    return mirror.update_from_listing(update, listing, read_files)
 
 
 def check_space(needed: int, available: int) -> None:

@@ -15,7 +15,7 @@ import hashlib
 import marshal
 import os
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from itertools import islice
 from pathlib import Path
@@ -35,6 +35,8 @@ _MIN_REAL_MTIME = 946_684_800 * 10**9
 _MAX_RECHECKED, _MAX_RECHECK_SIZE = 1000, 256 << 10  # `_possibly_replaced` limits: file count, bytes per file
 
 FilesByNumber = dict[int, FileMetadata]
+# Returns the (file number, data) chunks of at least the given files, or None if it lacks one.
+FileReader = Callable[[set[int]], Iterator[tuple[int, bytes]] | None]
 
 
 class _MirrorState(NamedTuple):
@@ -66,8 +68,17 @@ def update(job: UpdateMirrorJob, chunks: Iterator[bytes]) -> dict[str, Any]:
     If the transfer lacks needed contents, change nothing and return {"wanted": file numbers}. job["now"] is a time in nanoseconds
     from before any content was requested.
     """
-    directory, source, now = Path(job["folder"]), TarByteReader(chunks), job["now"]
-    listing, offered = _read_record(source), _unpack_numbers(_read_record(source))
+    source = TarByteReader(chunks)
+    listing = _read_record(source)
+    offered = _unpack_numbers(_read_record(source))
+    return update_from_listing(
+        job, listing, lambda needed: _read_chunks(source, offered) if needed <= offered else None
+    )
+
+
+def update_from_listing(job: UpdateMirrorJob, listing: bytes, read_files: FileReader) -> dict[str, Any]:
+    """Do the work of `update`, with contents from any source."""
+    directory = Path(job["folder"])
     digest, state = hashlib.sha256(job["client"].encode() + listing).digest(), _load_state(directory)
     if digest == state.listing:
         plan = _UpdatePlan({}, state.unreliable | state.top_level)
@@ -75,11 +86,12 @@ def update(job: UpdateMirrorJob, chunks: Iterator[bytes]) -> dict[str, Any]:
         cached = _load_items(directory) if state.listing else {}
         plan = _plan_update(cached, parse_context_file_listing(listing, job["client"], cached), state)
     needed = plan.new.keys() | plan.recheck.keys()
-    if not needed <= offered:
+    chunks = read_files(needed)
+    if chunks is None:
         return {"wanted": sorted(needed)}
     if needed or plan.new_listing is not None:
         try:
-            state = _apply_plan(directory, plan, state, _read_chunks(source, offered), now)._replace(listing=digest)
+            state = _apply_plan(directory, plan, state, chunks, job["now"])._replace(listing=digest)
             _save_state(directory, state)
         except BaseException:
             _clear(directory)  # the mirror is now unusable, and may have filled the disk

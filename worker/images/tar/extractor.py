@@ -26,6 +26,7 @@ RESERVED_PREFIX = ".wh..wh."  # reserved by aufs
 _MAX_OPEN_DIRECTORIES = 256
 _MAX_DEPTH = 400
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
+_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _SPECIAL_FILE_TYPES = {CHAR_DEVICE: stat.S_IFCHR, BLOCK_DEVICE: stat.S_IFBLK, FIFO: stat.S_IFIFO}
 
 
@@ -107,10 +108,11 @@ class TarExtractor:
         if entry.type == DIRECTORY:
             self._create_directory(parent, base, path, entry)
             return
-        self._remove_existing(parent, base, path, for_directory=False)
         if entry.type == FILE:
-            self._write_file(parent, base, entry, data)
-        elif entry.type == HARD_LINK:
+            self._write_and_close(self._create_file(parent, base, path), entry, data)
+            return
+        self._remove_existing(parent, base, path, for_directory=False)
+        if entry.type == HARD_LINK:
             self._create_hard_link(parent, base, entry)
         else:
             self._create_special_file(parent, base, entry)
@@ -218,8 +220,14 @@ class TarExtractor:
         self._directory_mtimes.pop(path, None)
         self._directory_mtimes[path] = entry.mtime
 
-    def _write_file(self, parent: int, base: str, entry: TarEntry, data: DataReader) -> None:
-        file = os.open(base, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600, dir_fd=parent)
+    def _create_file(self, parent: int, base: str, path: str) -> int:
+        try:
+            return os.open(base, _CREATE_FLAGS, 0o600, dir_fd=parent)
+        except FileExistsError:
+            self._remove_existing(parent, base, path, for_directory=False)
+        return os.open(base, _CREATE_FLAGS, 0o600, dir_fd=parent)
+
+    def _write_and_close(self, file: int, entry: TarEntry, data: DataReader) -> None:
         try:
             if entry.segments is not None:
                 os.ftruncate(file, entry.size)  # fail early if the file system cannot hold this size
@@ -320,7 +328,7 @@ def split_tar_member_name(name: str) -> list[str]:
         raise InvalidArgument(
             f"invalid archive: directories are nested more than {_MAX_DEPTH} levels deep: {name[:60]!r}…"
         )
-    if any(len(part) > 63 and len(os.fsencode(part)) > 255 for part in parts):
+    if len(name) > 63 and any(len(part) > 63 and len(os.fsencode(part)) > 255 for part in parts):
         raise InvalidArgument(f"invalid archive: file name exceeds 255 bytes: {name[:60]!r}…")
     return parts
 

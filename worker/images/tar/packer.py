@@ -155,8 +155,14 @@ def read_file_content(file: int, size: int) -> Iterator[TarChunk]:
     Holes are yielded as zero views without being read.
     """
     segments = sparse_files.find_data_segments(file, size)
+    if segments is None:
+        return _read_range(file, 0, size)
+    return _read_sparse_file(file, size, segments)
+
+
+def _read_sparse_file(file: int, size: int, segments: sparse_files.Segments) -> Iterator[TarChunk]:
     position = 0
-    for offset, length in [(0, size)] if segments is None else segments:
+    for offset, length in segments:
         yield from zero_filled_views(offset - position)
         yield from _read_range(file, offset, length)
         position = offset + length
