@@ -39,7 +39,7 @@ def main() -> int:
     with start_targets(options.clients, options.release) as targets, ThreadPoolExecutor(options.jobs) as pool:
         runners = list(pool.map(partial(check_sequence, targets, options.length), seeds))
 
-    counts = Counter({f"accepted: {difference.applies.__name__}": 0 for difference in DIFFERENCES})
+    counts = Counter({f"accepted: {name}": 0 for name in DIFFERENCES})
     for runner in runners:
         counts.update(runner.counts)
     for name, count in sorted(counts.items()):

@@ -1,25 +1,19 @@
 """The accepted differences from BuildKit. None excuses a difference between a cached and an uncached build."""
 
-from collections.abc import Callable
-from typing import NamedTuple
-
-from tests.comparison.builds.project import Project
 from tests.comparison.builds.results import Mismatch
 
-
-class Difference(NamedTuple):
-    applies: Callable[[Mismatch, Project], bool]
-    sentence: str  # in docs/reference/images.md
-
-
-def windows_setting_is_omitted(mismatch: Mismatch, _: Project) -> bool:
-    return mismatch == ("config", "ArgsEscaped", True, None)
-
-
-DIFFERENCES = [
-    Difference(windows_setting_is_omitted, "`CMD` does not set `ArgsEscaped`, which only Windows reads."),
-]
+# Each name is a row of the table in docs/reference/images.md. The subject of a failure is a part of Docker's output.
+DIFFERENCES = {
+    "`ArgsEscaped` after `CMD`": Mismatch("config", "ArgsEscaped", True, None),
+    "A cache mount with `mode=0777`": Mismatch("content", "/tmp/cache-mode", b"755\n", b"777\n"),
+    "A tmpfs mount on an existing directory": Mismatch("content", "/tmp/tmpfs-mode", b"755\n", b"1777\n"),
+    "`COPY << EOF`, with a space": Mismatch("success", '"/EOF": not found', False, True),
+    "`COPY --parents`": Mismatch("success", "unknown flag: --parents", False, True),
+}
 
 
-def find_difference(mismatch: Mismatch, project: Project) -> Difference | None:
-    return next((difference for difference in DIFFERENCES if difference.applies(mismatch, project)), None)
+def find_difference(mismatch: Mismatch) -> str | None:
+    for name, accepted in DIFFERENCES.items():
+        if accepted.subject in mismatch.subject and accepted == mismatch._replace(subject=accepted.subject):
+            return name
+    return None

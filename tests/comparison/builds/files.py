@@ -69,11 +69,17 @@ _ARCHIVES = [
     ),
 ]
 _GZIP_ARCHIVES = [regular(gzip.compress(data, mtime=0)) for data in _ARCHIVES]
-_IGNORE_RULES = (b"**/*.log", b"src/lib\n!src/lib/util", b"/src/.env\n# comment\npackage-*", b"Dockerfile\n.docker*")
+_IGNORE_RULES = (
+    b"**/*.log",
+    b"src/vendor\n!src/vendor/kept",
+    b"/src/.env\n# comment\npackage-*",
+    b"Dockerfile\n.docker*",
+)
 
 SECRET_FILE = "token"
 PINNED_DOWNLOAD = b"pinned\n"
 # None means that the file is absent. Parents come first.
+# No edit changes only the group's write permission, or the mode of an excluded directory, because `up` ignores those.
 FILE_VERSIONS: dict[str, list[File | None]] = {
     SECRET_FILE: [regular(b"first"), regular(b"second")],
     "context": [directory()],
@@ -82,19 +88,21 @@ FILE_VERSIONS: dict[str, list[File | None]] = {
     "context/two words": [*_list_versions(b"words")],
     "context/package.json": [*_list_versions(b"package")],
     "context/package-lock.json": [None, *_list_versions(b"lock")],
-    "context/src": [directory(), directory(0o775), directory(0o755, (7, 8))],
+    "context/src": [directory(), directory(0o771), directory(0o755, (7, 8))],
     "context/src/.env": [None, *_list_versions(b"env")],
     "context/src/main": [*_list_versions(b"main")],
     "context/src/entry": [None, directory(0o700), regular(b"entry"), *map(symlink, ("main", "../notes", "/nowhere"))],
     "context/src/lib": [directory(), directory(0o2775), directory(0o751, (7, 8))],
     "context/src/lib/util": [*_list_versions(b"util")],
     "context/src/lib/debug.log": [None, *_list_versions(b"log")],
+    "context/src/vendor": [directory(0o751)],
+    "context/src/vendor/kept": [regular(b"kept\n")],
     "context/file-link": [*map(symlink, ("notes", "src/main", "/package.json", "../notes"))],
     "context/dir-link": [*map(symlink, ("src", "src/lib", "/src"))],
     "context/site.tar": [*map(regular, _ARCHIVES), regular(lzma.compress(_ARCHIVES[2], preset=0))],
     "context/site.tgz": [*_GZIP_ARCHIVES, regular(gzip.compress(b"not an archive", mtime=0))],
     "extra": [directory()],
-    "extra/out": [directory(), directory(0o775)],
+    "extra/out": [directory(), directory(0o771)],
     "extra/out/asset": [*_list_versions(b"asset")],
     "downloads": [directory()],
     "downloads/script": [regular(b"script 1\n"), regular(b"script 2\n")],

@@ -35,7 +35,8 @@ class SequenceRunner:
             self._checkout.write(project)
 
             uncached = self._targets.uncached.build(project, "--no-cache")
-            problems = self._compare_with_docker(project, uncached)
+            reference = self._build_reference(project, uncached)
+            problems = self._compare_with_docker(reference, uncached)
             for client in self._targets.cached:
                 problems += self._compare_with_uncached(client, project, uncached, edit)
             if problems:
@@ -43,19 +44,26 @@ class SequenceRunner:
                 self.failures.append(f"step {number}, {edit}:\n{indent(details, '    ')}")
 
             self.counts["steps"] += 1
-            if uncached.succeeded:
+            if uncached.succeeded and reference.succeeded:
                 self.counts["steps that gave an image"] += 1
                 working = project
 
-    def _compare_with_docker(self, project: Project, uncached: Build) -> list[str]:
-        mismatches = find_mismatches(self._targets.docker.build(project), uncached)
-        if not all(find_difference(mismatch, project) for mismatch in mismatches):
-            self.counts["Docker builds repeated without the cache"] += 1  # BuildKit has stale results of its own
-            mismatches = find_mismatches(self._targets.docker.build(project, "--no-cache"), uncached)
+    def _build_reference(self, project: Project, uncached: Build) -> Build:
+        """Build on Docker. Its cache saves time, but has stale results of its own."""
+        build = self._targets.docker.build(project)
+        if all(map(find_difference, find_mismatches(build, uncached))):
+            return build
+        self.counts["Docker builds repeated without the cache"] += 1
+        return self._targets.docker.build(project, "--no-cache")
 
-        accepted = {find_difference(mismatch, project) for mismatch in mismatches}
-        self.counts.update(f"accepted: {difference.applies.__name__}" for difference in accepted if difference)
-        return _describe("differs from Docker", [each for each in mismatches if not find_difference(each, project)])
+    def _compare_with_docker(self, reference: Build, uncached: Build) -> list[str]:
+        unexpected = []
+        for mismatch in find_mismatches(reference, uncached):
+            if name := find_difference(mismatch):
+                self.counts[f"accepted: {name}"] += 1
+            else:
+                unexpected.append(mismatch)
+        return _describe("differs from Docker", unexpected)
 
     def _compare_with_uncached(self, client: str, project: Project, uncached: Build, edit: str) -> list[str]:
         build = self._targets.cached[client].build(project)
