@@ -135,11 +135,10 @@ class ContentStore:
 
     def _receive_object(self, source: TarByteReader, digest: bytes, size: int) -> None:
         actual = hashlib.sha256()
-        with open(self._incoming, "wb", buffering=0) as file:
+        with open(self._incoming, "wb") as file:
             for view in source.read_views(size):
                 actual.update(view)
-                while view:
-                    view = view[file.write(view) :]
+                file.write(view)
         if actual.digest()[:DIGEST_SIZE] != digest:
             raise InvalidArgument(f"invalid transfer: a file does not match its digest {digest.hex()}")
         os.rename(self._incoming, self._object_path(digest))
