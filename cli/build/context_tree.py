@@ -21,16 +21,20 @@ from common.protocol.content_transfer import MAIN_CONTEXT_DIRECTORY, TREE_CONTEX
 # Up to these limits, a plain archive is just as fast and leaves nothing cached on the daemon.
 _MAX_ARCHIVE_FILES = 200
 _MAX_ARCHIVE_BYTES = 4 << 20
-_IMPLIED_DIRECTORY_MODE = stat.S_IFDIR | 0o755
+IMPLIED_DIRECTORY_MODE = stat.S_IFDIR | 0o755
 
 
 class ContextTree(NamedTuple):
-    """Holds a build's files. `locations` has the named contexts in the tree. `is_partial` means that unused files are omitted."""
+    """Holds a build's files. `locations` has the named contexts in the tree. `is_partial` means that unused files are omitted.
+
+    `excluded_parents` names the directories that .dockerignore excludes, but that have included contents.
+    """
 
     files: LocalTree
     dockerfile: bytes
     locations: dict[str, str]
     is_partial: bool
+    excluded_parents: Collection[str] = ()
 
     @property
     def has_devices(self) -> bool:
@@ -45,15 +49,17 @@ def scan_contexts(
     tree = LocalTree()
     used = _find_used_entries(main, sources)
     entries = [*main.walk()] if used is None else used
-    _ContextScanner(tree, main, MAIN_CONTEXT_DIRECTORY, sources).scan(entries)
+    excluded_parents = _ContextScanner(tree, main, MAIN_CONTEXT_DIRECTORY, sources).scan(entries)
 
     locations = {}
     for index, (name, location) in enumerate(sorted(named.items())):
         if os.path.isdir(location):
             directory = BuildContextDirectory(location, None)
-            _ContextScanner(tree, directory, str(index), ()).scan([*directory.walk()])
+            excluded_parents |= _ContextScanner(tree, directory, str(index), ()).scan([*directory.walk()])
             locations[name] = f"{TREE_CONTEXT_SCHEME}{index}"
-    return ContextTree(tree, main.read_dockerfile(), locations, is_partial=used is not None)
+    return ContextTree(
+        tree, main.read_dockerfile(), locations, is_partial=used is not None, excluded_parents=excluded_parents
+    )
 
 
 def is_large_context(directory: BuildContextDirectory) -> bool:
@@ -101,31 +107,34 @@ class _ContextScanner:
         self._tree = tree
         self._directory = directory
         self._top = top
-        self._listed_directories = {""}
+        self._listed_directories = {top}
+        self._excluded_parents: set[str] = set()
         self._hard_link_names: dict[tuple[int, int], str] = {}  # first name of each hard-linked inode
         cache_name = f"build context {directory.root} {sorted(sources)}"
         self._digests = ScanCache(user_scan_cache_directory(), cache_name, _digest_file)
 
-    def scan(self, entries: list[tuple[str, str]]) -> None:
+    def scan(self, entries: list[tuple[str, str]]) -> set[str]:
+        """Add the entries, and return the names of the excluded directories that they needed."""
         hidden = self._directory.ignored_files_sent_to_builder()
-        self._add_implied_directory(self._top, self._directory.root)
+        root = self._directory.root
+        self._tree.add(TreeEntry(self._top, IMPLIED_DIRECTORY_MODE, mtime=int(os.path.getmtime(root))), root)
         for path, relative in entries:
             name = f"{self._top}/{relative}"
             try:
                 if (parent := name.rpartition("/")[0]) not in self._listed_directories:
-                    self._add_implied_directory(parent, os.path.dirname(path))
+                    self._add_excluded_parent(parent, os.path.dirname(path))
                 if relative not in hidden:
                     self._add_entry(name, path)
             except OSError as error:
                 raise _read_error(path, error) from None
         self._digests.save()
+        return self._excluded_parents
 
-    def _add_implied_directory(self, name: str, path: str) -> None:
-        """Add an excluded directory that has included contents, as extracting an archive would."""
+    def _add_excluded_parent(self, name: str, path: str) -> None:
         if name not in self._listed_directories:
-            self._add_implied_directory(name.rpartition("/")[0], os.path.dirname(path))
-            self._listed_directories.add(name)
-            self._tree.add(TreeEntry(name, _IMPLIED_DIRECTORY_MODE, mtime=int(os.path.getmtime(path))), path)
+            self._add_excluded_parent(name.rpartition("/")[0], os.path.dirname(path))
+            self._excluded_parents.add(name)
+            self._add_entry(name, path)
 
     def _add_entry(self, name: str, path: str) -> None:
         status = os.lstat(path)

@@ -76,11 +76,25 @@ class BuildContextDirectory:
                 yield _tar_file_entry(DOCKERIGNORE, ignore.encode(errors="surrogateescape"))
             if prefix:
                 yield _tar_directory_entry(prefix)
-            for path, name in self.walk():
+            for path, name in self._walk_with_parents():
                 try:
                     yield from tar_member(archive, path, prefix + name, keep_owner=False)
                 except OSError as error:
                     raise CliError(f"cannot read {path}: {error.strerror or error}") from None
+
+    def _walk_with_parents(self) -> Iterator[tuple[str, str]]:
+        """Also yield the excluded directories that have included contents, whose modes BuildKit keeps."""
+        listed = {""}
+
+        def list_with_parents(path: str, name: str) -> Iterator[tuple[str, str]]:
+            parent = name.rpartition("/")[0]
+            if parent not in listed:
+                yield from list_with_parents(os.path.dirname(path), parent)
+            listed.add(name)
+            yield path, name
+
+        for path, name in self.walk():
+            yield from list_with_parents(path, name)
 
     def read_dockerfile(self) -> bytes:
         return (

@@ -54,14 +54,14 @@ class IncrementalBuildContext:
                 raise CliError(f"cannot read {path}: {error.strerror or error}") from None
 
     def _add_parent_directories(self, name: str) -> None:
-        """Add any excluded parent directories of an included entry, as extracting an archive would."""
+        """Add any excluded parent directories of an included entry."""
         if name not in self._listed_directories:
             self._add_parent_directories(name.rpartition("/")[0])
-            self._add_entry(os.path.join(self._directory.root, name), name, stat.S_IFDIR | 0o755)
+            self._add_entry(os.path.join(self._directory.root, name), name)
 
-    def _add_entry(self, path: str, name: str, mode: int = 0) -> None:
+    def _add_entry(self, path: str, name: str) -> None:
         status, link = os.lstat(path), ""
-        mode = mode or archive_permissions(status.st_mode)
+        mode = archive_permissions(status.st_mode)
         if stat.S_ISREG(mode):
             first = (
                 self._hard_link_names.setdefault((status.st_dev, status.st_ino), name) if status.st_nlink > 1 else name

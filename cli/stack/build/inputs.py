@@ -18,7 +18,7 @@ from enum import StrEnum
 from functools import cached_property
 
 from cli.api.errors import CliError
-from cli.build.context_tree import ContextTree, scan_contexts
+from cli.build.context_tree import IMPLIED_DIRECTORY_MODE, ContextTree, scan_contexts
 from cli.build.directory import BuildContextDirectory
 from cli.build.dockerfile_scan import WHOLE_CONTEXT
 from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
@@ -133,7 +133,7 @@ class BuildInputs:
         locations = dict(build.sources.contexts)
         if tree := self.scan(name, scope):
             entries = (entry for entry in tree.files.entries if not (omits_git and _is_git_metadata(entry)))
-            parts += [tree.dockerfile, *map(_describe_entry, entries)]
+            parts += [tree.dockerfile, *(_describe_entry(entry, tree) for entry in entries)]
             locations |= tree.locations
         else:
             parts += [build.sources.location, build.sources.dockerfile, build.sources.inline_dockerfile]
@@ -155,7 +155,9 @@ def _is_git_metadata(entry: TreeEntry) -> bool:
     return ".git" in entry.name.split("/")
 
 
-def _describe_entry(entry: TreeEntry) -> tuple[object, ...]:
+def _describe_entry(entry: TreeEntry, tree: ContextTree) -> tuple[object, ...]:
     """Omit what differs between checkouts: times, a symlink's permissions, and the bit in which the usual umasks differ."""
     mode = stat.S_IFLNK if stat.S_ISLNK(entry.mode) else entry.mode & ~stat.S_IWGRP
+    if entry.name in tree.excluded_parents:
+        mode = IMPLIED_DIRECTORY_MODE  # as 0.6.0 recorded it, so that an upgrade rebuilds nothing
     return entry.name, mode, entry.digest, entry.link

@@ -1,15 +1,20 @@
 """Tests what a Dockerfile is found to refer to, and which changes alter the digest of a service's build inputs."""
 
+import io
 import os
 import shutil
+import tarfile
 from pathlib import Path
 
 import pytest
 
+from cli.build.context_tree import scan_contexts
+from cli.build.directory import TAR_END, BuildContextDirectory
 from cli.build.dockerfile_scan import scan_dockerfile
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.stack.build.checkout_digest import digest_build_inputs
 from cli.stack.build.config import ServiceImageBuild, plan_builds
+from cli.stack.build.inputs import BuildInputs
 
 COMPOSE_FILE = """
 name: shop
@@ -120,3 +125,19 @@ def test_service_may_extend_the_published_image_of_its_own_name(project: Path) -
     service = "{image: postgres, build: {dockerfile_inline: FROM postgres}}"
     write_files(project, {"compose.yaml": f"services: {{a: {service}, b: {service}}}"})
     assert [build.sources.contexts for build in load_builds().values()] == [{}, {}]
+
+
+def test_excluded_parent_keeps_its_mode_without_changing_the_record(project: Path) -> None:
+    def create_record() -> str:
+        return BuildInputs(load_compose_project(ComposeProjectOptions(), {}), load_builds()).create_files_record("web")
+
+    write_files(project, {".dockerignore": "*\n!src/main.py\n"})
+    before = create_record()
+    (project / "src").chmod(0o750)
+
+    directory = BuildContextDirectory(str(project))
+    with tarfile.open(fileobj=io.BytesIO(b"".join([*directory.tar_members(), TAR_END]))) as archive:
+        assert archive.getmember("src").mode == 0o750
+    modes = {entry.name: entry.mode & 0o777 for entry in scan_contexts(directory, {}).files.entries}
+    assert modes["context/src"] == 0o750
+    assert create_record() == before
