@@ -27,7 +27,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-simulations test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-compose test-databases test-deploys test-debian test-disturbances test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-builds test-compose test-databases test-deploys test-debian test-disturbances test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -82,7 +82,7 @@ test-all: test test-remainder
 test-remainder: docs test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-labs test-aging test-arm64 test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -182,6 +182,11 @@ test-compose: setup
 	$(PY) -m tests.comparison --swarm --steps 1000 --shrink
 	program=$$($(PY) -m tests.harness.conda docker-compose docker-compose) && "$$program" version && \
 	    COMPOSE_PROGRAM=$$program $(PYTEST) tests/integration/test_compose_parity.py
+
+# Compares 1,000 generated builds with BuildKit's on fresh seeds, four per step.
+test-builds: setup
+	$(PY) -m tests.comparison.builds --steps 250
+	$(PYTEST) tests/release/builds
 
 test-debian:
 	@packaging/setup vms

@@ -23,6 +23,7 @@ jobs:
           - test-ansible
           - test-apps
           - test-arm64
+          - test-builds
           - test-compose
           - test-databases
           - test-debian

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from tests.comparison.builds.differences import DIFFERENCES
+from tests.comparison.builds.generate import Generator
 from tests.comparison.builds.runner import SequenceRunner
 from tests.comparison.builds.targets import CLIENTS, Targets, start_targets
 
@@ -25,7 +26,7 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def check_sequence(targets: Targets, length: int, seed: int) -> SequenceRunner:
-    runner = SequenceRunner(targets, seed)
+    runner = SequenceRunner(targets, Generator(seed))
     runner.run(length)
     for result in runner.failures or ["ok"]:
         print(f"seed {seed}: {result}", flush=True)

@@ -52,7 +52,10 @@ class Generator:
         return self._random.choice([value for value in values if value != current])
 
     def _edit_line(self, project: Project) -> str:
-        line = self._random.choice([line for line in project.lines if line.values])
+        """Prefer a RUN with flags, whose inputs are the easiest to omit from a cache key."""
+        lines = [line for line in project.lines if line.values]
+        weights = [4 if line.render().startswith("RUN --") else 1 for line in lines]
+        [line] = self._random.choices(lines, weights)
         before = line.render()
         slot = self._random.choice([*line.values])
         line.values[slot] = self._choose_other(CHOICES[slot], line.values[slot])

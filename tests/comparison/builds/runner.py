@@ -14,12 +14,12 @@ _MAX_REPORTED_MISMATCHES = 6
 
 
 class SequenceRunner:
-    def __init__(self, targets: Targets, seed: int) -> None:
+    def __init__(self, targets: Targets, generator: Generator) -> None:
         self.counts: Counter[str] = Counter()
         self.failures: list[str] = []
         self._targets = targets
-        self._generator = Generator(seed)
-        self._checkout = Checkout(targets.checkouts / self._generator.name)
+        self._generator = generator
+        self._checkout = Checkout(targets.checkouts / generator.name)
         self._previous: dict[str, Build] = {}
 
     def run(self, length: int) -> None:
