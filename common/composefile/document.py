@@ -16,7 +16,7 @@ from common.compose.override import YamlOverrideTag
 from common.compose.scalars import resolve_yaml_scalar
 from common.composefile.yaml_hints import explain_yaml_error, format_source_excerpt
 from common.errors import InvalidArgument
-from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES
+from common.limits import MAX_COMPOSE_DEPTH, MAX_COMPOSE_VALUES, MAX_TOTAL_EXPANSION
 from common.text.suggest import closest_match
 
 _STR_TAG, _STANDARD_TAG_PREFIX = "tag:yaml.org,2002:str", "tag:yaml.org,2002:"
@@ -102,6 +102,7 @@ class _Builder:
         self._stack: list[_OpenCollection] = []
         self._anchors: dict[str, tuple[Any, int, int]] = {}  # value, number of values in it, depth
         self._count = 0
+        self._aliased_characters = 0
         self._root: Any = None
 
     def build(self, events: Iterator[Any]) -> Iterator[Any]:
@@ -149,6 +150,9 @@ class _Builder:
             )
         value, count, depth = self._anchors[event.anchor]
         self._count += count
+        self._aliased_characters += _count_characters(value)
+        if self._aliased_characters > MAX_TOTAL_EXPANSION:
+            raise self._error(event, f"the file's aliases expand to more than {MAX_TOTAL_EXPANSION >> 20} MiB")
         container = self._stack[-1] if self._stack else None
         if container is not None and isinstance(container.value, dict) and container.key is None:
             raise self._error(event, f"alias *{event.anchor} cannot be used as a key")
@@ -208,6 +212,16 @@ class _Builder:
 
     def _error(self, event: Any, message: str) -> InvalidArgument:
         return InvalidArgument(f"{self._name}, line {event.start_mark.line + 1}: {message}")
+
+
+def _count_characters(value: Any) -> int:
+    if isinstance(value, YamlOverrideTag):
+        return _count_characters(value.value)
+    if isinstance(value, dict):
+        return sum(len(key) + _count_characters(item) for key, item in value.items())
+    if isinstance(value, list):
+        return sum(map(_count_characters, value))
+    return len(value) if isinstance(value, str) else 0
 
 
 def _apply_tag(tag: str | None, value: Any) -> Any:

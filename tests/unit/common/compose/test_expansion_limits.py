@@ -68,3 +68,9 @@ def test_a_file_that_many_services_extend_is_read_once(tmp_path: Path) -> None:
     base = f"services:\n  a: {{image: base}}\n{others}"
     path = write_compose_files(tmp_path, compose="\n".join(["services:", *services]), base=base)
     assert load_compose(path, {})["services"]["s899"] == {"image": "base"}
+
+
+def test_size_of_aliased_text_is_limited(tmp_path: Path) -> None:
+    path = write_compose_files(tmp_path, compose=f"x-a: &a [{'a' * 100_000}]\nx-b: [{'*a, ' * 9000}]")
+    with pytest.raises(InvalidArgument, match="line 2: the file's aliases expand to more than"):
+        load_compose(path, {})
