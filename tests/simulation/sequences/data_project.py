@@ -7,6 +7,7 @@ from typing import NamedTuple
 from tests.simulation.sequences.project import REPOSITORY
 
 DATA_STACK = "wiki"
+SECOND_FILE = "monitoring.yaml"
 NAMED_VOLUME = "wiki-rows"
 SHARED_NAME = "shared"  # of the network, the secret and the config
 VOLUME_IMAGE = f"{REPOSITORY}:volume"  # declares IMAGE_VOLUME
@@ -30,6 +31,7 @@ class DataProject(NamedTuple):
     store: str = "volume"  # the service with the named "volume" can also be "plain", or "none"
     cache: str = "volume"  # likewise for the one with an image's VOLUME
     fault: str = ""  # of the service that mounts `.`
+    tools: tuple[str, ...] = ()  # the services of the profile `tools`; the job "restore" exists only there
 
     def list_views(self) -> Iterator[DirectoryView]:
         yield DirectoryView("db", "/data", "db")
@@ -56,7 +58,8 @@ class DataProject(NamedTuple):
             document["x-shoal"] = {"paths": {f"./{self.db_path}": {"moved_from": f"./{self.moved_from}"}}}
         tracked = [".", *(path for path in self.new_paths if path.startswith("src"))]
         releases = {f"{path}/release": str(self.release) for path in tracked}
-        return {"compose.yaml": json.dumps(document), "key.txt": "1", **releases}
+        second = {"name": DATA_STACK, "services": {"metrics": _service()}}
+        return {"compose.yaml": json.dumps(document), SECOND_FILE: json.dumps(second), "key.txt": "1", **releases}
 
     def _services(self) -> dict[str, dict]:
         services = {
@@ -72,13 +75,17 @@ class DataProject(NamedTuple):
             services["store"] = _service(*mounts) | {"image": "postgres:17"}
         if self.cache != "none":
             services["cache"] = _service() | {"image": f"{REPOSITORY}:{self.cache}"}
+        if "restore" in self.tools:
+            services["restore"] = _service(role="migrate") | {"restart": "no"}
+        for key in services.keys() & self.tools:
+            services[key]["profiles"] = ["tools"]
         return services
 
 
-def _service(*mounts: str, fault: str = "") -> dict:
+def _service(*mounts: str, fault: str = "", role: str = "worker") -> dict:
     return {
         "image": f"{REPOSITORY}:0",
-        "environment": {"APP": f"{DATA_STACK}|worker|||{fault}||"},
+        "environment": {"APP": f"{DATA_STACK}|{role}|||{fault}||"},
         "restart": "always",
         "volumes": mounts,
     }

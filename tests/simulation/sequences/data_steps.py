@@ -16,6 +16,7 @@ from tests.simulation.sequences.data_project import (
     DATA_STACK,
     IMAGE_VOLUME,
     NAMED_VOLUME,
+    SECOND_FILE,
     SHARED_NAME,
     DataProject,
     DirectoryView,
@@ -109,6 +110,55 @@ class DataSteps:
             require(result.code == 0, "second-stack-is-accepted", result.output)
             require(self._shared_objects() == before, "first-owner-is-kept", result.output)
         self._check_files()
+
+    def do_stopped_store(self) -> None:
+        """Lend the named volume to another stack."""
+        self._deploy(store="volume")
+        self._run("compose", "stop", "store")
+        self._run("up", "--wait", "-p", "staging", "store", file=DataProject())
+        result = self._shoal("compose", "start", "store")
+        require(result.code and NAMED_VOLUME in result.output, "second-data-store-is-refused", result.output)
+
+        self._run("down", "-p", "staging")
+        self._run("compose", "start", "store")
+        self._check_files()
+
+    def do_second_project(self, *command: str) -> None:
+        """Deploy another file into the stack, and run a command with it."""
+        self._deploy()
+        tasks = set(self._target.world.running_tasks)
+        for arguments in (("up", "--wait"), command, ("down",)):
+            result = self._run("compose", "-f", SECOND_FILE, *arguments)
+            require(tasks.issubset(self._target.world.running_tasks), "other-project-keeps-running", result.output)
+        self._run("up", "--wait")
+        self._record_deploy(self._file)
+
+    def do_finished_job(self, state: str, command: str) -> None:
+        """Start or restart the stack while a finished job is "inactive" or an "orphan"."""
+        self._ensure_deployed()
+        with_job = self._file._replace(tools=("restore",))
+        self._run("up", "--wait", "restore", file=with_job)
+        self._target.take_started(DATA_STACK)
+
+        file = with_job if state == "inactive" else self._file
+        if command == "start":
+            self._run("compose", "stop", file=file)
+        result = self._run("compose", command, file=file)
+        roles = {container.role for container in self._target.take_started(DATA_STACK)}
+        require("migrate" not in roles, "unselected-job-does-not-rerun", result.output)
+        self._deploy()
+
+    def do_unselected_removal(self, *command: str) -> None:
+        """Remove all services while the one with an image's VOLUME is inactive."""
+        self._deploy(cache="volume")
+        self._run("compose", *command, file=self._file._replace(tools=("cache",)))
+        self._revisions.clear()
+        self._deploy()
+
+    def _run(self, *arguments: str, file: DataProject | None = None) -> Result:
+        result = self._shoal(*arguments, file=file)
+        require(result.code == 0, "compose-command-succeeds", result.output)
+        return result
 
     def _shared_objects(self) -> list[tuple[str, object]]:
         view = self._target.world.view

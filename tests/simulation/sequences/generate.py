@@ -136,6 +136,10 @@ def generate_data_steps(seed: int, length: int) -> list[str]:
             f"data-rollback {random.randrange(10)}": 4,
             f"data-down {storage}": 1,
             "second-stack": 0.5,
+            "stopped-store": 0.3,
+            f"second-project {random.choice(('stop', 'restart', 'rm -fsv', 'down -v'))}": 0.7,
+            f"finished-job {random.choice(('inactive', 'orphan'))} {random.choice(('start', 'restart'))}": 0.7,
+            f"unselected-removal {random.choice(('down', 'rm -fs'))}": 0.7,
             f"shutdown {random.randrange(3)} 25": 0.5,
         }
         steps += random.choices([*weights], [*weights.values()])

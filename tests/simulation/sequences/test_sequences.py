@@ -26,6 +26,8 @@ SEQUENCES = {
     "reused path after a rollback": "rename-path; data-rollback 0; reuse-path",
     "restored image volume": "data-up; set-storage cache none; data-rollback 0",
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
+    "services outside the selection": "second-project down -v; finished-job orphan start; unselected-removal down",
+    "stopped data store": "stopped-store",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
     "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
     "start without a removed dependency": "up; edit migrate none; edit fault web-crash; up; stop all; start all",
