@@ -164,6 +164,20 @@ def find_config_file() -> Path:
     return Path(os.environ.get("SHOAL_CONFIG_FILE") or DEFAULT_CONFIG_FILE)
 
 
+def _parse_toml(text: str) -> dict[str, Any]:
+    """Raises ValueError, with a hint if the line has a character that was probably pasted from a web page."""
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        position = re.search(r"\(at line (\d+)", str(error))
+        line = text.split("\n")[int(position[1]) - 1] if position else ""
+        if "\u00a0" in line:
+            raise ValueError(f"{error}: replace the non-breaking space with a regular space") from None
+        if re.search("[\u2018\u2019\u201c\u201d]", line):
+            raise ValueError(f"{error}: replace the curly quotes with straight ones") from None
+        raise
+
+
 def _from_file_and_environment(config_flag: str | None, environ: Mapping[str, str]) -> dict[str, Any]:
     path = config_flag or environ.get("SHOAL_CONFIG_FILE")
     values = _from_file(Path(path) if path else DEFAULT_CONFIG_FILE, required=path is not None)
@@ -215,7 +229,7 @@ def _from_file(path: Path, *, required: bool) -> dict[str, Any]:
             raise InvalidArgument(f"configuration file {path} does not exist")
         return {}
     try:
-        raw = tomllib.loads(read_text(path))
+        raw = _parse_toml(read_text(path))
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"cannot read configuration file {path}: {error}") from None
     names = {f.encode_name: f.name for f in msgspec.structs.fields(DaemonSettings)}

@@ -7,7 +7,7 @@ import pytest
 from common.errors import InvalidArgument
 from common.net.store_address import etcd_urls
 from common.settings import DaemonSettings, decode_settings, encode_settings
-from shoal.settings import load_settings
+from shoal.settings import _from_file, load_settings
 
 
 @pytest.fixture(autouse=True)
@@ -152,3 +152,10 @@ def test_config_file_in_another_encoding_is_rejected(tmp_path: Path) -> None:
     file.write_text('labels = ["owner=Zoë"]\n', encoding="cp1252")
     with pytest.raises(InvalidArgument, match=r"line 1 is not valid UTF-8 \(byte 0xeb\)"):
         _load("--config", str(file))
+
+
+@pytest.mark.parametrize(("value", "hint"), [('\u00a0"a"', "non-breaking space"), ("\u201ca\u201d", "curly quotes")])
+def test_pasted_character_in_the_file_gets_a_hint(tmp_path: Path, value: str, hint: str) -> None:
+    (tmp_path / "shoald.toml").write_text(f"\nroot ={value}\n")
+    with pytest.raises(InvalidArgument, match=f"line 2.*{hint}"):
+        _from_file(tmp_path / "shoald.toml", required=True)
