@@ -136,8 +136,9 @@ class ServiceSelector:
 
     @cached_property
     def _exited(self) -> set[str]:
-        if "ExitedServices" in self._summary:
-            return set(self._summary["ExitedServices"])
+        reported = self._summary.get("ExitedServices")
+        if reported is not None:
+            return set(reported)
         # Managers before 0.7.0 do not report whether a stopped service had exited.
         states = fetch_service_health(self._client, label=[f"{STACK_LABEL}={self._stack}"])
         ended = (service for service, health in states if health.has_ended and health.desired)

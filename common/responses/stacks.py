@@ -109,7 +109,7 @@ class StackSummaryJson(StackOriginsJson, total=False):
     Revision: int
     RevisionID: str
     EnabledServices: list[str] | None
-    ExitedServices: list[str]  # only with exited=1
+    ExitedServices: list[str] | None  # None without exited=1
     By: str
     At: Timestamp
     Source: SourceJson | None

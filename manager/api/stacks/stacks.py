@@ -146,9 +146,8 @@ class StacksApi(Endpoints):
                 **origins,
                 "RevisionID": identify_revision(stack),
                 "EnabledServices": stack.enabled_services if stack else None,
+                "ExitedServices": list_exited_services(view, name) if http.query_bool(request, "exited") else None,
             }
-            if http.query_bool(request, "exited"):
-                summary["ExitedServices"] = list_exited_services(view, name)
             return http.json_response(summary)
         with_projects = http.query_bool(request, "projects", default=True)
         serving = describe_serving(view, stack) if stack else []
