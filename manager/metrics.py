@@ -1,6 +1,6 @@
 """Collects the manager's Prometheus metrics and serves them.
 
-The services, volumes and certificates of previews have no series, so that no alert rule fires for them.
+A stack's policy decides whether its services, volumes and certificates have series, for which alert rules can fire.
 """
 
 from __future__ import annotations
@@ -30,11 +30,13 @@ from common.model import (
 from common.model.kinds import kind_noun
 from manager.controllers.autoscale.metrics import autoscaled_services
 from manager.dispatcher.dispatcher import Dispatcher
-from manager.findings.previews import find_subject_preview, without_previews
 from manager.loops.base import ControlLoop, Requeue
 from manager.loops.driver import ControlLoopDriver
 from manager.scheduling.scheduler.replicas import replication_lag
 from manager.state.lookup import node_name
+from manager.state.stack_policy import (
+    select_for_metrics,
+)
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.runs import COMPLETE, last_run_error
 from manager.state.tasks.slots import is_job
@@ -145,7 +147,7 @@ class MetricsEndpoint:
         )
         down = {node_name(node): 1.0 for node in view.all(Node) if node.status.state == "down"}
         page.add_gauges("node_down", "1 for each node that is down; absent for other nodes", "node", down)
-        certificates = (obj for obj in view.all(WebCertificate) if not obj.preview_group)
+        certificates = select_for_metrics(view, view.all(WebCertificate))
         in_use = (obj for obj in certificates if obj.chain and names_in_use(view, obj))
         expiries = {obj.spec.name: obj.not_after.timestamp() for obj in in_use}
         page.add_gauges(
@@ -200,7 +202,7 @@ def _add_volume_metrics(page: MetricsPage, view: StoreView) -> None:
     }
     page.add_gauges("volume_replication_lag_seconds", "Age of the volume's newest replica", "volume", lags)
     lost = view.find(VolumePlacement, "lost", "true")
-    losses = {p.spec.name: float(len(p.losses)) for p in lost if not find_subject_preview(view, p)}
+    losses = {p.spec.name: float(len(p.losses)) for p in select_for_metrics(view, lost)}
     page.add_gauges("volume_losses", "Number of unacknowledged data losses; absent if there are none", "volume", losses)
 
 
@@ -247,7 +249,7 @@ def _add_transport_metrics(page: MetricsPage, stats: RaftTransportStats) -> None
 
 def _add_service_metrics(page: MetricsPage, view: StoreView, failed: Mapping[str, int]) -> None:
     """Add per-service metrics. `failed` maps service IDs to failure counts. Task gauges exclude jobs and completed tasks."""
-    services = without_previews(view, view.all(Service))
+    services = select_for_metrics(view, view.all(Service))
     by_service = {service.spec.name: count_service_tasks(view, service) for service in services if not is_job(service)}
     for name, help, count in _TASK_GAUGES:
         page.add_gauges(
@@ -256,7 +258,7 @@ def _add_service_metrics(page: MetricsPage, view: StoreView, failed: Mapping[str
     waiting = {service.spec.name: float(awaits_approval(service)) for service in services if service.spec.canary}
     page.add_gauges("service_awaits_approval", "Whether an update is awaiting approval", "service", waiting)
     _add_job_metrics(page, [service for service in services if service.spec.schedule])
-    _add_autoscale_metrics(page, without_previews(view, autoscaled_services(view)))
+    _add_autoscale_metrics(page, select_for_metrics(view, autoscaled_services(view)))
     failures = [((service.spec.name,), float(failed.get(service.id, 0))) for service in services]
     page.add_counters(
         "service_tasks_failed", "Number of task failures reported to this manager", ("service",), failures

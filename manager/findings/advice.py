@@ -20,12 +20,16 @@ from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.findings.finding import Finding, Kind
-from manager.findings.previews import find_subject_preview, is_preview_content, without_previews
 from manager.registry.replication import is_fully_replicated
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
 from manager.state.lookup import node_name, summarize_names
+from manager.state.stack_policy import (
+    content_affects_cluster_status,
+    owner_policy,
+    select_for_cluster_status,
+)
 from manager.state.volumes.docker_volumes import describe_docker_volume_nodes, list_volumes_started_empty
 from manager.state.volumes.volumes import (
     find_stranded_volumes,
@@ -54,7 +58,7 @@ def advice_findings(view: StoreView, *, uses_raft: bool) -> Iterator[Finding]:
 
 def check_free_addresses(view: StoreView) -> Iterator[Finding]:
     for network in view.all(Network):
-        if find_subject_preview(view, network):
+        if not owner_policy(view, network).affects_cluster_status:
             continue
         if text := describe_address_shortage(network.spec.name, count_addresses(view, network)):
             hint = describe_shortage_remedy(is_ingress=network.spec.ingress)
@@ -100,7 +104,7 @@ def check_upgrade(view: StoreView) -> Iterator[Finding]:
 
 def check_haproxy(view: StoreView) -> Iterator[Finding]:
     """Report the nodes whose HAProxy hides truncated responses from HTTP/2 clients, if a public hostname is served over HTTPS."""
-    services = without_previews(view, services_with_routes(view))
+    services = select_for_cluster_status(view, services_with_routes(view))
     routes = (route for service in services for route in explicit_web_routes(service.spec))
     if not any(route.tls in ("", "both") and not is_private_hostname(route.host) for route in routes):
         return
@@ -116,7 +120,7 @@ def check_haproxy(view: StoreView) -> Iterator[Finding]:
 
 def check_registry(view: StoreView) -> Iterator[Finding]:
     pending = (content for content in view.all(RegistryContent) if not is_fully_replicated(view, content))
-    if count := sum(not is_preview_content(view, content) for content in pending):
+    if count := sum(content_affects_cluster_status(view, content) for content in pending):
         text = f"under-replicated blobs in the cluster registry: {count}"
         hint = "no action is needed if the count is falling; otherwise check pending nodes with `shoal registry df`"
         yield Finding(Kind.REGISTRY, WARNING, "", text, hint)
@@ -145,7 +149,7 @@ def check_sole_manager(view: StoreView) -> Iterator[Finding]:
 
 def check_stranded_volumes(view: StoreView) -> Iterator[Finding]:
     """Report tasks of Docker-style services that moved to another node without their volume data."""
-    for service in without_previews(view, view.all(Service)):
+    for service in select_for_cluster_status(view, view.all(Service)):
         for task, name, node in find_stranded_volumes(view, service):
             text = f"{service.spec.name}.{task.slot} is running without its data: volume {name} is still on node {node_name(node)}"
             hint = (
@@ -157,7 +161,7 @@ def check_stranded_volumes(view: StoreView) -> Iterator[Finding]:
 
 def check_uncopied_volumes(view: StoreView) -> Iterator[Finding]:
     """Repeat the warning of a service's creation, which `docker stack deploy` does not print."""
-    services = without_previews(view, view.all(Service))
+    services = select_for_cluster_status(view, view.all(Service))
     for name in sorted({name for service in services for name in list_volumes_started_empty(view, service)}):
         nodes = describe_docker_volume_nodes(view, name)
         text = f"volume {name} started empty, although Docker has a volume of that name on {nodes}"

@@ -13,16 +13,18 @@ from common.protocol.checkup import WARNING
 from common.specs.database_ports import find_database_ports
 from manager.dispatcher.peers import data_path_address
 from manager.findings.finding import Finding, Kind
-from manager.findings.previews import find_subject_preview
 from manager.scheduling.allocator.services import find_ingress_network
 from manager.state.lookup import summarize_names
 from manager.state.network_defaults import cluster_settings, switch_networks
+from manager.state.stack_policy import (
+    owner_policy,
+)
 from manager.store.base import StoreView
 
 
 def find_unencrypted_networks(view: StoreView) -> Iterator[Finding]:
     networks = switch_networks(view, encrypted=True)
-    names = sorted(network.spec.name for network in networks if not find_subject_preview(view, network))
+    names = sorted(network.spec.name for network in networks if owner_policy(view, network).affects_cluster_status)
     if not names:
         return
     if cluster_settings(view).data_path_encryption:

@@ -23,12 +23,16 @@ from manager.findings.expiry import UnsealSecret
 from manager.findings.finding import Finding, SubjectType
 from manager.findings.nodes import ingress_findings, node_findings, probe_findings
 from manager.findings.overdue import service_overdue_findings
-from manager.findings.previews import assign_to_preview, find_subject_preview
+from manager.findings.separate_alerts import with_separate_alert
 from manager.findings.services import service_findings
 from manager.findings.stacks import stack_findings
 from manager.findings.verdict import ServiceAssessor, ServiceVerdict
 from manager.findings.volumes import volume_findings
 from manager.scheduling.allocator.nodes import NodeAddressChecker
+from manager.state.stack_policy import (
+    owner_policy,
+    select_for_cluster_status,
+)
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
 
@@ -56,9 +60,10 @@ class Finder:
 
     def check_subject(self, subject: Subject) -> list[Finding]:
         findings = self._subject_findings(subject)
-        if findings and (preview := find_subject_preview(self._view, subject)):
-            return [assign_to_preview(finding, preview) for finding in findings]
-        return findings
+        policy = owner_policy(self._view, subject)
+        if policy.affects_cluster_status:
+            return findings
+        return [with_separate_alert(finding, policy.member) for finding in findings]
 
     def _subject_findings(self, subject: Subject) -> list[Finding]:
         if isinstance(subject, Stack):
@@ -75,7 +80,7 @@ class Finder:
         return [*cluster_findings(self._view, uses_raft=self._uses_raft)]
 
     def check_all(self) -> list[Finding]:
-        """Return the findings of the cluster, which exclude those of previews."""
+        """Return the findings that affect the cluster's status."""
         subjects = list_production_subjects(self._view)
         findings = [finding for subject in subjects for finding in self.check_subject(subject)]
         if self._view.count(Receiver):  # otherwise nodes are not polled, and their results are outdated
@@ -98,10 +103,10 @@ class Finder:
 
     @cached_property
     def _has_routes(self) -> bool:
-        """Whether a service outside previews has a route."""
+        """Whether a service that affects the cluster's status has a route."""
         view = self._view
         routed = (service for address in view.sizes(Service, "web") for service in view.find(Service, "web", address))
-        return any(not find_subject_preview(view, service) for service in routed)
+        return any(owner_policy(view, service).affects_cluster_status for service in routed)
 
 
 def create_finder(context: Context, view: StoreView) -> Finder:
@@ -113,7 +118,7 @@ def list_subjects(view: StoreView) -> list[Subject]:
 
 
 def list_production_subjects(view: StoreView) -> list[Subject]:
-    return [subject for subject in list_subjects(view) if not find_subject_preview(view, subject)]
+    return select_for_cluster_status(view, list_subjects(view))
 
 
 def order_findings(findings: Iterable[Finding]) -> list[Finding]:

@@ -14,10 +14,13 @@ from common.web.idn import display_hostname
 from common.web.service_routes import acme_hostnames, closed_traefik_paths
 from manager.findings.overdue import format_last_success
 from manager.findings.web_details import PORT_CONFLICT_HINT
-from manager.state.lookup import node_name, redact_if_hidden, stack_name_of
+from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.previews.preview_routes import describe_route_conflict
-from manager.state.previews.previews import find_group_of_stack
+from manager.state.previews.previews import find_preview_group
 from manager.state.services.health import ServiceHealth
+from manager.state.stack_policy import (
+    owner_policy,
+)
 from manager.state.status.problems import (
     CERTIFICATE,
     PORT,
@@ -77,7 +80,7 @@ def find_config_problems(view: StoreView, service: Service, route: WebRoute) -> 
     if error := describe_unreachable_forward_auth(view, route):
         yield ServiceProblem(ROUTE, ERROR, error)
 
-    group = find_group_of_stack(view, stack_name_of(service))
+    group = find_preview_group(view, owner_policy(view, service).group)
     if group and (conflict := describe_route_conflict(group.spec, route)):
         yield ServiceProblem(ROUTE, ERROR, f"closed because {conflict}", "remove the route's setting, and deploy again")
 
@@ -123,9 +126,9 @@ def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
     if certificate := find_serving_certificate(view, host):
         return certificate
     for service in view.find(Service, "uses", resource_key("certificate", host)):
-        if group := find_group_of_stack(view, stack_name_of(service)):
+        if group := owner_policy(view, service).group:
             spec = WebCertificateSpec(name=host, names=[host])
-            return WebCertificate(id="", spec=spec, preview_group=group.spec.name)
+            return WebCertificate(id="", spec=spec, preview_group=group)
     return None
 
 

@@ -51,9 +51,9 @@ from manager.validation.confinement import (
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.hostname_grants import check_added_hostnames_granted
 from manager.validation.ignored_settings import check_ignored_settings
+from manager.validation.inactive_settings import without_replicas_and_backups, without_scheduled_run
 from manager.validation.node_policy import check_single_node_settings, with_node_policy
 from manager.validation.normalization import normalize_spec, uses_traefik_labels
-from manager.validation.preview_inactive import without_replicas_and_backups, without_scheduled_run
 from manager.validation.preview_limits import check_task_count, limit_violations, with_group_defaults
 from manager.validation.preview_policy import PreviewPolicy, check_stays_in_stack, find_preview_policy
 from manager.validation.references import (
@@ -109,6 +109,7 @@ def _admit_spec(
 
     # 2. Validate. A preview is confined this early, because the advice in later errors does not apply to it.
     check_service_spec(spec)
+    spec = without_replicas_and_backups(view, spec)
     if preview:
         spec = _confine_preview_spec(preview, spec, service_id, keeps_limits=keeps_limits)
     check_single_node_settings(spec)
@@ -144,7 +145,7 @@ def _admit_spec(
 def _confine_preview_spec(
     preview: PreviewPolicy, spec: ServiceSpec, service_id: str, *, keeps_limits: bool
 ) -> ServiceSpec:
-    spec = without_replicas_and_backups(preview.confine(spec))
+    spec = preview.confine(spec)
     violations = [*preview.spec_violations(spec)]
     if not keeps_limits:
         spec = with_group_defaults(spec, preview.group)

@@ -1,4 +1,4 @@
-"""Reports what would break while a node is offline. Each check in CHECKS is a pure function. Previews do not count.
+"""Reports what would break while a node is offline. Each check in CHECKS is a pure function.
 
 The node itself counts its standalone containers (worker/api/tunnel/ok_to_stop.py).
 """
@@ -15,7 +15,6 @@ from common.api import http
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
-from manager.findings.previews import find_subject_preview, is_preview_content
 from manager.scheduling.scheduler.filters import (
     NodeFilterPipeline,
     is_schedulable,
@@ -27,6 +26,10 @@ from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.stack_policy import (
+    content_affects_cluster_status,
+    owner_policy,
+)
 from manager.state.tasks.slots import is_job, runs_at_most_once, should_task_run
 from manager.state.volumes.volumes import (
     data_volume_names,
@@ -144,7 +147,7 @@ def check_ordered_services(state: ClusterCheckInput, node: Node) -> Iterator[Doc
 def _running_production_tasks(view: StoreView, node: Node) -> Iterator[Task]:
     for task in filter(_is_running, view.find(Task, "node", node.id)):
         service = view.get(Service, task.service_id)
-        if service and not find_subject_preview(view, service):
+        if service and owner_policy(view, service).affects_cluster_status:
             yield task
 
 
@@ -201,7 +204,7 @@ def check_registry_blobs(state: ClusterCheckInput, node: Node) -> Iterator[Docto
     """Report registry blobs that only this node stores."""
     view = state.view
     only_here = (content for content in view.find(RegistryContent, "node", node.id) if content.holders == [node.id])
-    if view.count(Node) > 1 and (count := sum(not is_preview_content(view, content) for content in only_here)):
+    if view.count(Node) > 1 and (count := sum(content_affects_cluster_status(view, content) for content in only_here)):
         text = f"cluster registry blobs stored only on this node: {count}. Images that use them could not be pulled"
         hint = "wait for replication to finish: `shoal registry df` shows pending nodes"
         yield DoctorFinding(level=WARNING, topic="registry", text=text, next=hint)

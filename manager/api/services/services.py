@@ -42,7 +42,7 @@ from manager.state.volumes.docker_volumes import list_uncopied_volumes
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.autoscale import check_manual_scaling
-from manager.validation.preview_inactive import describe_inactive_settings
+from manager.validation.inactive_settings import describe_inactive_settings
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.version_skew import find_outdated_manager
 

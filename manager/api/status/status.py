@@ -36,7 +36,6 @@ from manager.dispatcher.request_counts import count_requests
 from manager.findings.disks import low_disk_notices
 from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
-from manager.findings.previews import find_subject_preview, without_previews
 from manager.findings.services import describe_service_state, service_notices
 from manager.findings.store import add_store_failure, check_store
 from manager.findings.verdict import ServiceVerdict, public_hostnames
@@ -46,6 +45,10 @@ from manager.stacks.history.serving import describe_serving
 from manager.stacks.revisions import find_stack
 from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.state.lookup import node_name, stack_name_of
+from manager.state.stack_policy import (
+    owner_policy,
+    select_for_cluster_status,
+)
 from manager.state.stacks.progress import describe_revision
 from manager.state.status.interruptions import find_last_interruption
 from manager.state.status.request_failures import is_checking_requests
@@ -91,7 +94,7 @@ class StatusApi(Endpoints):
             _omit_host_ports(status)
         elif http.query_bool(request, "requests"):
             query_loads = self._context.dispatcher.query_loads
-            counted = stacks if stack_name else _production_stacks(view, stacks)
+            counted = stacks if stack_name else select_for_cluster_status(view, stacks)
             status["Requests"] = await count_requests(self._context.store.view(), counted, query_loads)
         return http.json_response(status)
 
@@ -104,16 +107,17 @@ class StatusApi(Endpoints):
         store_failure: Finding | None,
     ) -> StatusJson:
         """Build the response for production, and add a summary of the previews that does not affect its level."""
-        production = without_previews(view, services)
-        status = self._status_json(view, production, _production_stacks(view, stacks), stack_name, store_failure)
+        production = select_for_cluster_status(view, services)
+        status = self._status_json(view, production, select_for_cluster_status(view, stacks), stack_name, store_failure)
 
         finder = create_finder(self._context, view)
         subjects: list[Subject] = [*services, *stacks, *_volume_placements(view, services)]
         previews = set()
         findings = []
         for subject in subjects:
-            if preview := find_subject_preview(view, subject):
-                previews.add(preview)
+            policy = owner_policy(view, subject)
+            if not policy.affects_cluster_status:
+                previews.add(policy.member)
                 findings += finder.check_subject(subject)
 
         problems = [_finding_json(finding, previews) for finding in order_findings(findings)]
@@ -167,10 +171,6 @@ class StatusApi(Endpoints):
 def _select_stacks(view: StoreView, stack_name: str) -> list[Stack]:
     stacks = view.find(Stack, "name", stack_name) if stack_name else view.all(Stack)
     return sorted(stacks, key=lambda stack: stack.spec.name)
-
-
-def _production_stacks(view: StoreView, stacks: Iterable[Stack]) -> list[Stack]:
-    return [stack for stack in stacks if not find_subject_preview(view, stack)]
 
 
 def _select_services(view: StoreView, stack_name: str) -> list[Service]:

@@ -16,9 +16,11 @@ from common.net.outbound import outbound_request
 from common.protocol.checkup import UNKNOWN, WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.dispatcher.proxy_config import services_with_routes
-from manager.findings.previews import without_previews
 from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name, summarize_names
+from manager.state.stack_policy import (
+    select_for_cluster_status,
+)
 from manager.state.web.web_certificates import get_web_config
 from manager.store.base import StoreView
 from manager.web_dns import HostnameChecker
@@ -29,7 +31,7 @@ CA_REQUEST_TIMEOUT = 10.0  # seconds
 
 async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: HostnameChecker) -> list[DoctorFinding]:
     """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
-    services = without_previews(view, services_with_routes(view))
+    services = select_for_cluster_status(view, services_with_routes(view))
     routes = [route for service in services for route in explicit_web_routes(service.spec)]
     hosts = public_hostnames(services)
     if not hosts:

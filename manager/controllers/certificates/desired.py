@@ -20,9 +20,10 @@ from common.model.web import DNS_01, HTTP_01
 from common.web.service_routes import covers_hostname
 from manager.controllers.certificates.account import AcmeError, AcmeUnreachableError
 from manager.controllers.certificates.dns_wait import MAX_WAIT, ChallengePlan
-from manager.state.lookup import stack_name_of
 from manager.state.previews.preview_wildcards import preview_groups_by_wildcard
-from manager.state.previews.previews import find_group_of_stack
+from manager.state.stack_policy import (
+    owner_policy,
+)
 from manager.state.vault import Vault
 from manager.state.web.certificate_budget import (
     MAX_CERTIFICATES_PER_WEEK,
@@ -105,9 +106,8 @@ def _hostnames_by_requester(view: StoreView) -> dict[_Requester, list[str]]:
 
 
 def _find_requester(view: StoreView, service: Service) -> _Requester:
-    stack = stack_name_of(service)
-    group = find_group_of_stack(view, stack)
-    return _Requester(group.spec.name, stack) if group else _PRODUCTION
+    policy = owner_policy(view, service)
+    return _Requester(policy.group, policy.member)
 
 
 def _find_missing_hostnames(view: StoreView, required: list[str], certificates: list[WebCertificate]) -> list[str]:

@@ -27,7 +27,7 @@ from manager.findings.finding import (
     Finding,
     Kind,
 )
-from manager.findings.previews import PREVIEW_ALERT_PREFIX
+from manager.findings.separate_alerts import SEPARATE_ALERT_PREFIX
 from manager.findings.stacks import STACK_ALERT_PREFIX
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.state.progress_lookup import current_progress
@@ -116,7 +116,7 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
         )
     if alert.topic == CERTIFICATES and " " in alert.subject:  # see manager/findings/expiry.py
         return f"{alert.subject} was replaced or is no longer in use"
-    if alert.subject.startswith(PREVIEW_ALERT_PREFIX):
+    if alert.subject.startswith(SEPARATE_ALERT_PREFIX):
         return f"{alert.subject}: {_RESOLUTION_MESSAGES[CERTIFICATES]}"
     if not alert.subject:
         return _RESOLUTION_MESSAGES[alert.topic]

@@ -5,15 +5,18 @@ An alert resolves only after it has been inactive for the receiver's `after` del
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
-from common.previews import parse_preview_name
 from common.protocol.checkup import ERROR, LEVELS
 from manager.findings.finding import LOSSES, SERVICES
+from manager.state.stack_policy import (
+    PRODUCTION_POLICY,
+    StackPolicy,
+)
 
 MAX_ALERTS_PER_RECEIVER = 200  # further alerts wait until earlier ones resolve
 
@@ -53,7 +56,7 @@ def debounce_alerts(
     resolution: Callable[[Alert], str],
     at: datetime,
     now: float,
-    preview_groups: Container[str] = (),
+    find_policy: Callable[[str], StackPolicy] = lambda _: PRODUCTION_POLICY,
 ) -> dict[str, Alert]:
     """Return the receiver's stored alerts, updated from the active `alerts`.
 
@@ -63,7 +66,7 @@ def debounce_alerts(
     active = {
         key: alert
         for key, alert in alerts.items()
-        if _is_subscribed(receiver.spec, alert, preview_groups)
+        if _is_subscribed(receiver.spec, alert, find_policy(alert.stack))
         and not _outlasts_outage(receiver.alerts.get(key), alert)
     }
     expired = debouncer.update_and_find_resolved(active, receiver.alerts, now, after)
@@ -82,17 +85,14 @@ def debounce_alerts(
     return stored
 
 
-def _is_subscribed(spec: ReceiverSpec, alert: Alert, preview_groups: Container[str]) -> bool:
-    """Return whether the receiver gets the alert. For that of a preview, it must name the preview or its group."""
+def _is_subscribed(spec: ReceiverSpec, alert: Alert, policy: StackPolicy) -> bool:
     if spec.topics and alert.topic not in spec.topics:
         return False
     if alert.stack in spec.stacks:
         return True
-
-    preview = parse_preview_name(alert.stack)
-    if preview and preview.group in preview_groups:
-        return preview.group in spec.stacks
-    return not spec.stacks
+    if policy.notifies_by_default:
+        return not spec.stacks
+    return policy.group in spec.stacks
 
 
 def _outlasts_outage(previous: Alert | None, alert: Alert) -> bool:

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import SECOND, Alert, Cluster, Node, PreviewGroup, Receiver, Task
+from common.model import SECOND, Alert, Cluster, Node, Receiver, Task
 from common.model.duty import Duty
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
@@ -33,6 +33,9 @@ from manager.controllers.notifications.formatting import Notification, build_not
 from manager.controllers.runner import Controller
 from manager.findings.finder import SUBJECT_CLASSES
 from manager.state.lookup import node_name
+from manager.state.stack_policy import (
+    stack_policy,
+)
 from manager.state.vault import Vault
 from manager.store.base import ObjectChange, PutObject, StoreView
 from manager.store.retry import update_object
@@ -83,7 +86,6 @@ class AlertRecorder(Controller):
         """Debounce the active alerts for each receiver and commit the result."""
         alerts, reporting = tracker.current_alerts(), tracker.reporting_nodes()
         view, now = self._store.view(), asyncio.get_running_loop().time()
-        preview_groups = {group.spec.name for group in view.all(PreviewGroup)}
         for receiver in [*view.all(Receiver)]:
             debouncer = self._debouncers.setdefault(receiver.id, AlertDebouncer())
             stored = debounce_alerts(
@@ -93,7 +95,7 @@ class AlertRecorder(Controller):
                 lambda alert: alert_resolution_message(view, alert, reporting),
                 view.now,
                 now,
-                preview_groups,
+                lambda stack: stack_policy(view, stack),
             )
             if stored != receiver.alerts:
                 with suppress(ShoalError):  # retried on the next poll

@@ -76,7 +76,7 @@ from manager.state.stacks.progress import advance_stack
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement_policy import PolicyViolation
-from manager.validation.preview_inactive import describe_inactive_settings
+from manager.validation.inactive_settings import describe_inactive_settings
 from manager.validation.preview_limits import check_planned_task_count
 from manager.validation.spec_warnings import spec_warnings
 from manager.validation.traefik import collect_planned_middlewares

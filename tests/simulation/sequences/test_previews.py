@@ -6,6 +6,9 @@ import pytest
 
 from common.model import Preview, StackVariables
 from manager.stacks.variables.variables import _read_own_set, read_inherited_variables
+from manager.state.stack_policy import (
+    PRODUCTION_POLICY,
+)
 from manager.store.base import DeleteObject
 from tests.simulation.sequences.preview_project import CONFLICTS
 from tests.simulation.sequences.preview_steps import UPDATES
@@ -71,8 +74,8 @@ INJECTED_BUGS = {  # by invariant: a sequence, a function and its replacement
     ),
     "preview-features-stay-inactive": (
         "preview-up 1 token schedule; wait 70",
-        "manager.validation.preview_inactive.find_group_of_stack",
-        lambda *_: None,
+        "manager.validation.inactive_settings.stack_policy",
+        lambda *_: PRODUCTION_POLICY,
     ),
     "preview-leaves-nothing": ("preview-build 1 token build; preview-expire", f"{LOOP}._delete_images", lambda *_: ()),
     "preview-expires": (

@@ -6,8 +6,10 @@ import pytest
 
 from common.compose.names import STACK_LABEL
 from common.model import (
+    Preview,
     PreviewGroup,
     PreviewGroupSpec,
+    PreviewSpec,
     Receiver,
     ReceiverSpec,
     RegistryBlob,
@@ -21,7 +23,11 @@ from manager.api.status.status import PATH
 from manager.controllers.notifications.alert_rules import alert_resolution_message, build_alerts
 from manager.controllers.notifications.notifier import AlertRecorder
 from manager.findings.finding import Category, Finding, Kind, SubjectType
-from manager.findings.previews import assign_to_preview
+from manager.findings.separate_alerts import with_separate_alert
+from manager.state.stack_policy import (
+    PRODUCTION_POLICY,
+    stack_policy,
+)
 from manager.store.base import PutObject
 from tests.harness.fault_injection import Shop, changed
 from tests.harness.manager_metrics import manager_metrics
@@ -86,7 +92,7 @@ async def test_numbered_stack_without_a_group_is_production(manager: Api) -> Non
 
 async def test_certificate_alert_of_a_preview_does_not_hide_that_of_production(manager: Api) -> None:
     finding = Finding(Kind.CERTIFICATE, "error", "web", "failed", stack="shop", alert_subject="")
-    alerts = {alert.stack: alert for alert in build_alerts([assign_to_preview(finding, "pr-1"), finding]).values()}
+    alerts = {alert.stack: alert for alert in build_alerts([with_separate_alert(finding, "pr-1"), finding]).values()}
     assert alerts.keys() == {"shop", "pr-1"}
     assert alert_resolution_message(manager.store.view(), alerts["pr-1"], ()).startswith("preview pr-1: ")
 
@@ -109,3 +115,11 @@ async def test_preview_has_no_series_that_could_fire_an_alert(manager: Api) -> N
     service = Service(id="web", spec=Shop(manager.store.view()).only(Service).spec)
     assert "pr-1" in await manager_metrics(service)
     assert "pr-1" not in await manager_metrics(service, GROUP)
+
+
+async def test_policy_follows_the_record_and_otherwise_the_name(manager: Api) -> None:
+    await put(manager, GROUP, Preview(id="recorded", spec=PreviewSpec(name="unnumbered", group="pr")))
+    view = manager.store.view()
+    assert stack_policy(view, "unnumbered").group == "pr"
+    assert stack_policy(view, "pr-7").group == "pr"
+    assert stack_policy(view, "shop-7") == PRODUCTION_POLICY

@@ -1,4 +1,4 @@
-"""Keeps the schedules, backups and volume replicas of a preview inactive."""
+"""Keeps the schedules, backups and volume replicas of a stack inactive, if its policy says so."""
 
 from __future__ import annotations
 
@@ -16,21 +16,23 @@ from common.specs.volume_labels import (
     REPROVISION_LABEL,
     mount_placement_labels,
 )
-from manager.state.previews.previews import find_group_of_stack
+from manager.state.stack_policy import (
+    stack_policy,
+)
 from manager.store.base import StoreView
 from manager.validation.shared_middlewares import stack_of
 
 
 def without_scheduled_run(view: StoreView, job: Service) -> Service:
-    """Clear the next run of a preview's job. It keeps its schedule, because it would otherwise run at every deploy."""
-    if job.job_status is None or not find_group_of_stack(view, stack_of(job.spec)):
+    """Clear the next run unless the stack runs schedules. The job keeps its schedule, because it would otherwise run at every deploy."""
+    if job.job_status is None or stack_policy(view, stack_of(job.spec)).runs_schedules:
         return job
     return replace(job, job_status=replace(job.job_status, next_run=None))
 
 
-def without_replicas_and_backups(spec: ServiceSpec) -> ServiceSpec:
+def without_replicas_and_backups(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
     container = spec.task_template.container_spec
-    if container is None:
+    if container is None or stack_policy(view, stack_of(spec)).protects_volumes:
         return spec
     container = replace(container, mounts=[*map(_deactivate_mount, container.mounts)])
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))
@@ -60,10 +62,11 @@ def _list_inactive_features(mount: Mount) -> list[str]:
 
 def describe_inactive_settings(view: StoreView, requested: ServiceSpec) -> Iterator[str]:
     """Yield the notes for a spec as it was before admission."""
-    if not find_group_of_stack(view, stack_of(requested)):
-        return
-    if requested.schedule:
+    policy = stack_policy(view, stack_of(requested))
+    if requested.schedule and not policy.runs_schedules:
         yield f"its schedule is inactive in a preview: run it with `shoal service run {requested.name}`"
+    if policy.protects_volumes:
+        return
     for mount in (requested.task_template.container_spec or ContainerSpec()).mounts:
         if features := _list_inactive_features(mount):
             yield f"the {' and '.join(features)} of volume {mount.source} are inactive in a preview"
