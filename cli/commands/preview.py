@@ -43,7 +43,11 @@ REMOVAL_POLL_INTERVAL = 0.2  # seconds
 @click.option("--memory", "memory_bytes", type=BYTES, help="Default and maximum memory of a task (default 512m)")
 @click.option("--cpus", "nano_cpus", type=NANO_CPUS, help="Default and maximum CPUs of a task (default 1)")
 @click.option("--max-tasks", type=UINT, help="Maximum number of tasks in a preview (default 20)")
-@click.option("--max-certificates", type=UINT, help="Maximum number of certificate orders per week (default 20)")
+@click.option(
+    "--max-certificates",
+    type=UINT,
+    help="Maximum certificate orders per week (default 20 if production shares the domain)",
+)
 @click.option("--constraint", "constraints", multiple=True, help="Placement constraint for all tasks; repeatable")
 @click.option("--network", "networks", multiple=True, help="External network that previews can use; repeatable")
 @click.option("--secret", "secrets", multiple=True, help="External secret that previews can use; repeatable")

@@ -106,6 +106,8 @@ class PreviewGroupsApi(Endpoints):
             current = find_preview_group(view, name)
             group = current or PreviewGroup(id=random_object_id(), spec=PreviewGroupSpec(name=name))
             spec = admit_preview_group(view, replace(group.spec, **settings), current)
+            if body.max_certificates is not None:
+                group = replace(group, is_max_certificates_set=True)
             return [PutObject(replace(group, spec=spec))], _group_json(view, spec)
 
         await self._context.store.barrier()  # the commit does not check the names that were only read

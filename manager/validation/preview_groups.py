@@ -34,7 +34,6 @@ from manager.state.lookup import require_object, summarize_names
 from manager.state.previews.previews import find_group_of_stack, find_reserving_preview
 from manager.state.references import find_references
 from manager.state.scoped_view import StackOwnership
-from manager.state.web.certificate_budget import MAX_PREVIEW_ORDERS
 from manager.store.base import StoreView
 from manager.validation.service import MIN_CPUS, MIN_MEMORY
 from manager.validation.version_skew import check_nodes_support_previews
@@ -128,12 +127,6 @@ def _check_limits(spec: PreviewGroupSpec) -> None:
     for flag, value, minimum, text in minimums:
         if value < minimum:
             raise InvalidArgument(f"invalid {flag} for preview group {spec.name}: must be at least {text}")
-
-    if spec.max_certificates > MAX_PREVIEW_ORDERS:
-        raise InvalidArgument(
-            f"invalid --max-certificates for preview group {spec.name}: must be at most {MAX_PREVIEW_ORDERS}. "
-            "With `shoal web update --dns`, all previews share one wildcard certificate"
-        )
 
     if max(map(len, (spec.constraints, spec.networks, spec.secrets, spec.configs))) > MAX_LIST_LENGTH:
         raise InvalidArgument(

@@ -10,14 +10,16 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from common.model import EPOCH, WebCertificate
+from common.model import EPOCH, Service, WebCertificate
+from common.model.preview import DEFAULT_MAX_CERTIFICATES
 from manager.state.previews.previews import find_preview_group
+from manager.state.stack_policy import owner_policy
 from manager.state.web.web_certificates import is_from_previous_ca
 from manager.store.base import StoreView
 
 WEEK = timedelta(days=7)
 MAX_CERTIFICATES_PER_WEEK = 45  # per domain; Let's Encrypt allows 50, excluding renewals
-MAX_PREVIEW_ORDERS = 20  # of those, for all groups together
+MAX_PREVIEW_ORDERS = DEFAULT_MAX_CERTIFICATES  # for all groups together, on a domain that production shares
 PRODUCTION_RESERVE = 10  # previews never take the last ones, even if production has used more than its share
 
 
@@ -65,7 +67,7 @@ def _is_group_wildcard(view: StoreView, certificate: WebCertificate) -> bool:
 def _group_waits(view: StoreView, certificate: WebCertificate) -> Iterator[BudgetWait]:
     name = certificate.preview_group
     group = find_preview_group(view, name)
-    if group is None or _is_group_wildcard(view, certificate):
+    if group is None or not group.has_certificate_limit or _is_group_wildcard(view, certificate):
         return
 
     limit = group.spec.max_certificates
@@ -82,12 +84,28 @@ def _domain_waits(view: StoreView, certificate: WebCertificate) -> Iterator[Budg
     domain = registered_domain(certificate.spec.name)
     others = [each for each in list_domain_certificates(view, domain) if each.id != certificate.id]
     times = [each.ordered_at for each in others if each.preview_group]
+    if all(each.preview_group for each in others) and not _has_production_route(view, domain):
+        yield _wait_for_limit(view, times, MAX_CERTIFICATES_PER_WEEK, f"{domain} has reached the CA's weekly limit")
+        return
+
+    group = find_preview_group(view, certificate.preview_group)
+    limit = max(MAX_PREVIEW_ORDERS, group.spec.max_certificates if group else 0)
     reason = f"the rest of the weekly limit for {domain} is reserved for production"
-    yield _wait_for_limit(view, times, MAX_PREVIEW_ORDERS, reason)
+    yield _wait_for_limit(view, times, limit, reason)
 
     production = (each for each in others if not each.preview_group and not is_from_previous_ca(view, each))
     times += list_issuance_times(production)
     yield _wait_for_limit(view, times, MAX_CERTIFICATES_PER_WEEK - PRODUCTION_RESERVE, reason)
+
+
+def _has_production_route(view: StoreView, domain: str) -> bool:
+    """Routes without a certificate of the cluster count too: with TLS passthrough, the service orders its own."""
+    for index in ("host", "redirect"):
+        hostnames = (name for name in view.sizes(Service, index) if registered_domain(name) == domain)
+        services = (service for name in hostnames for service in view.find(Service, index, name))
+        if any(not owner_policy(view, service).group for service in services):
+            return True
+    return False
 
 
 def _wait_for_limit(view: StoreView, times: Iterable[datetime], limit: int, reason: str) -> BudgetWait:

@@ -117,6 +117,7 @@ async def test_budget_survives_removals_and_leader_changes_for_a_week(store: Sta
 
 
 async def test_all_groups_together_leave_production_its_share(store: StateStore) -> None:
+    await set_routes(store, "shop.example.com")
     await put(store, *map(group, "abc"), *(preview(number, name) for number in range(16) for name in "abc"))
     assert len(await place_orders(store)) == MAX_PREVIEW_ORDERS
     assert desired.next_acme_order_time(store.view(), certificate("shop.example.com")) == EPOCH
@@ -128,3 +129,22 @@ async def test_previews_leave_the_last_certificates_of_a_busy_week(store: StateS
     wait = find_budget_wait(store.view(), certificate("1.pr.example.com", preview_group="pr"))
     assert wait is not None
     assert "reserved for production" in wait.reason
+
+
+@pytest.mark.parametrize(
+    ("production", "limit", "orders"),
+    [
+        ("shop.example.com", None, 20),
+        ("shop.example.com", 25, 25),
+        ("shop.example.com", 100, 35),
+        ("shop.example.org", None, 45),
+        ("shop.example.org", 20, 20),
+    ],
+)
+async def test_default_limit_applies_only_on_the_domain_of_production(
+    store: StateStore, production: str, limit: int | None, orders: int
+) -> None:
+    await set_routes(store, production)
+    limited = replace(group(max_certificates=limit), is_max_certificates_set=True) if limit else group()
+    await put(store, limited, *map(preview, range(47)))
+    assert len(await place_orders(store)) == orders
