@@ -22,6 +22,7 @@ from common.model.base import swarm_name
 from common.notation.times import timestamp_seconds
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH, parse_preview_name
 from common.text.commits import format_commit
+from common.text.sizes import format_binary_size
 
 if TYPE_CHECKING:
     from common.responses.previews import PreviewGroupJson, PreviewJson
@@ -64,8 +65,17 @@ def create(session: CliSession, /, name: str, **settings: Any) -> None:
         if value is None or value == ():
             continue
         request[swarm_name(field)] = [*filter(None, value)] if isinstance(value, tuple) else value
-    session.client.post(_path_of(PREVIEW_GROUPS_PATH, name), request)
-    print(name)
+    group: PreviewGroupJson = session.client.post(_path_of(PREVIEW_GROUPS_PATH, name), request)
+    print(name, flush=True)
+    print(_describe_max_memory(group), file=sys.stderr)
+
+
+def _describe_max_memory(group: PreviewGroupJson) -> str:
+    total = group["MaxPreviews"] * group["MaxTasks"] * group["MemoryBytes"]
+    return (
+        f"Its previews can use up to {format_binary_size(total)} of memory "
+        f"(--max {group['MaxPreviews']} x --max-tasks {group['MaxTasks']} x --memory {format_binary_size(group['MemoryBytes'])})"
+    )
 
 
 def _format_expiry(preview: PreviewJson) -> str:
@@ -83,6 +93,7 @@ COLUMNS: ColumnsOf[PreviewJson] = {
     "Group": ("GROUP", lambda preview: preview["Group"]),
     "URL": ("URL", lambda preview: next(iter(preview["URLs"]), "")),
     "Commit": ("COMMIT", lambda preview: format_commit(preview["Commit"])),
+    "State": ("STATE", lambda preview: preview.get("State", "")),
     "Services": ("SERVICES", lambda preview: str(preview["Services"])),
     "DeployedAt": ("DEPLOYED", lambda preview: format_timestamp_age(preview["DeployedAt"])),
     "ExpiresAt": ("EXPIRES", _format_expiry),
@@ -99,7 +110,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
     print_list(
         previews,
         COLUMNS,
-        ["Name", "URL", "Commit", "ExpiresAt"],
+        ["Name", "URL", "Commit", "ExpiresAt", "State"],
         form=form,
         quiet="Name" if quiet else "",
         raw=raw_fields(URLs="URLs", Commit="Commit", DeployedAt="DeployedAt", ExpiresAt="ExpiresAt"),

@@ -11,7 +11,8 @@ class PreviewJson(TypedDict):
     Group: str
     GroupID: NotRequired[str]  # since 0.7.0
     URLs: list[str]
-    Commit: str
+    Commit: str  # the one that is serving
+    State: NotRequired[str]  # since 0.7.0
     Services: int
     DeployedAt: str
     ExpiresAt: str

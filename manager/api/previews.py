@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 from aiohttp import web
@@ -19,7 +20,7 @@ from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.responses.previews import PreviewGroupJson, PreviewJson
 from manager.api.base import Endpoints
 from manager.api.web.web import service_urls
-from manager.stacks.revisions import find_stack
+from manager.findings.stack_state import describe_stack_state, find_serving_commit
 from manager.state.previews.previews import find_preview, find_preview_group, preview_expiry
 from manager.state.removal.preview_objects import describe_removal_blockers
 from manager.state.scoped_view import view_for_caller
@@ -27,6 +28,8 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
 from manager.validation.preview_groups import admit_preview_group, check_group_removable
 from manager.validation.preview_records import register_preview
+
+MAX_INLINE_PREVIEWS = 10  # a longer list is built in a thread, because it assesses every service
 
 
 class PreviewGroupRequest(Spec, frozen=True, kw_only=True):
@@ -56,8 +59,10 @@ class PreviewsApi(Endpoints):
 
     async def list(self, request: web.Request) -> web.Response:
         previews = sorted(self._context.view.all(Preview), key=_numerical_order)
-        view = self._context.store.view()
-        return http.json_response([_preview_json(view, preview) for preview in previews])
+        if len(previews) <= MAX_INLINE_PREVIEWS:
+            return http.json_response(_previews_json(self._context.store.view(), previews))
+        frozen = self._context.store.frozen_view()
+        return http.json_response(await asyncio.to_thread(_previews_json, frozen, previews))
 
     async def register(self, request: web.Request) -> web.Response:
         """Create or renew a preview before its build, so that whatever a failed deploy leaves also expires."""
@@ -149,20 +154,23 @@ def _numerical_order(preview: Preview) -> tuple[str, int, str]:
     return preview.spec.group, len(preview.spec.name), preview.spec.name
 
 
+def _previews_json(view: StoreView, previews: Sequence[Preview]) -> list[PreviewJson]:
+    return [_preview_json(view, preview) for preview in previews]
+
+
 def _preview_json(view: StoreView, preview: Preview) -> PreviewJson:
     name = preview.spec.name
     group = _require_group(view, preview.spec.group)
     services = view.find(Service, "stack", name)
     urls = {url for service in services for url in service_urls(view, service)}
-    stack = find_stack(view, name)
-    source = stack.current_revision.source if stack else None
     return {
         "ID": preview.id,
         "Name": name,
         "Group": group.spec.name,
         "GroupID": group.id,
         "URLs": sorted(urls, key=lambda url: (len(url), url)),  # the main hostname is the shortest
-        "Commit": source.commit if source else "",
+        "Commit": find_serving_commit(view, name),
+        "State": "removing" if preview.pending_delete else describe_stack_state(view, name),
         "Services": len(services),
         "DeployedAt": timestamp_json(preview.deployed_at),
         "ExpiresAt": timestamp_json(preview_expiry(preview, group)),

@@ -22,9 +22,9 @@ def shoald() -> Iterator[Daemon]:
         yield daemon
 
 
-def deploy(shoald: Daemon, directory: Path, name: str, route: str) -> str:
+def deploy(shoald: Daemon, directory: Path, name: str, route: str, command: object = WEB) -> str:
     """Commit and deploy a project, and return the commit."""
-    web = {"image": "busybox", "command": WEB, "stop_signal": "SIGKILL", "x-shoal": {"web": route}}
+    web = {"image": "busybox", "command": command, "stop_signal": "SIGKILL", "x-shoal": {"web": route}}
     file = directory / "compose.yaml"
     file.write_text(json.dumps({"services": {"web": web}}))
     git = ("git", "-C", str(directory), "-c", "user.name=Ann", "-c", "user.email=ann@example.com")
@@ -83,3 +83,15 @@ def test_previews_are_listed_apart_from_production_and_can_be_removed(
     page.get_by_role("dialog", name="Remove preview pr-1?").get_by_role("button", name="Remove").click()
     expect(stacks).to_contain_text("shop")
     expect(table).to_have_count(0)
+
+
+def test_rolled_back_preview_shows_the_commit_that_serves(shoald: Daemon, page: Page, tmp_path: Path) -> None:
+    assert shoald.shoal("preview", "create", "blog", "--domain", "blog.internal").returncode == 0
+    commit = deploy(shoald, tmp_path, "blog-1", "1.blog.internal:80")
+    assert shoald.shoal("up", "--wait", "-f", str(tmp_path / "compose.yaml"), "-p", "blog-1").returncode == 0
+    deploy(shoald, tmp_path, "blog-1", "1.blog.internal:80", command="false")
+
+    table = page.get_by_role("table", name="Previews")
+    expect(table).to_contain_text("rolled back", timeout=60_000)
+    expect(table).to_contain_text(commit[:8])
+    assert shoald.shoal("preview", "rm", "blog-1", "blog").returncode == 0

@@ -10,6 +10,7 @@ export interface Preview {
   Group: string;
   URLs: string[];
   Commit: string;
+  State?: string;
   ExpiresAt: string;
   IsRemoving: boolean;
   RemovalBlockers: string[];

@@ -23,9 +23,11 @@ export async function removePreview({ ID, Name }: Preview): Promise<boolean> {
   return isAccepted;
 }
 
-function summarizePreview({ Name, IsRemoving, RemovalBlockers }: Preview): Pick<Health, "tone" | "label"> {
+function summarizePreview({ Name, State, IsRemoving, RemovalBlockers }: Preview): Pick<Health, "tone" | "label"> {
   if (IsRemoving && RemovalBlockers.length) return { tone: "warn", label: "removal blocked" };
   if (IsRemoving) return { tone: "busy", label: "removing" };
+  // The services are healthy in these states, but do not run the last push.
+  if (State === "rolled back" || State === "failed") return { tone: "warn", label: State };
   const stack = stacks.value.get(Name);
   if (!stack) return { tone: "off", label: "not deployed" };
   const members = [...services.value.values()].filter((service) => service.stack === Name);
@@ -66,7 +68,7 @@ const COLUMNS: Column<Preview>[] = [
     cell: ({ Name }) => (stacks.value.has(Name) ? <a href={pageUrl("stacks", Name)}>{Name}</a> : Name),
   },
   {
-    title: "Services",
+    title: "State",
     cell: (preview) => <PreviewStatus preview={preview} />,
     reason: ({ RemovalBlockers }) => RemovalBlockers.join("; "),
   },
