@@ -122,6 +122,7 @@ class ProjectLoader:
         self._options = options._replace(env_files=[*filter(None, env_files)])
         self._env_file_flags = options.env_files
         self._shell = shell
+        self._ignored_shell: Mapping[str, str] = {}
         self._reader = ProjectFileReader()
         self._name = options.name
         self._stored = StoredVariables()
@@ -149,9 +150,17 @@ class ProjectLoader:
         for name in (*SELECTION_VARIABLES, "COMPOSE_ENV_FILES"):
             if self._shell.get(name):
                 echo(f"Ignoring {name} in the shell: a preview gets its variables from its group", err=True)
+        self._ignored_shell = self._shell
         self._shell = {}
         self._options = self._options._replace(env_files=self._env_file_flags)
         self._reader = CommittedFileReader(self._reader, self._stored.preview_group)
+
+    def _check_preview_variables(self, compose: MergedComposeFiles) -> None:
+        from common.composefile import preview_variables  # other stacks start faster
+
+        for note in preview_variables.describe_ignored_variables(compose, compose.name, self._ignored_shell):
+            echo(note, err=True)
+        preview_variables.check_preview_variables(compose)
 
     def with_services(self, names: Sequence[str]) -> ProjectLoader:
         """Return a loader that selects these services, and so enables their profiles."""
@@ -214,9 +223,7 @@ class ProjectLoader:
             ignore_orphans = as_bool(compose.env.get("COMPOSE_IGNORE_ORPHANS"), "COMPOSE_IGNORE_ORPHANS")
             only = with_dependencies(compose, options.services or (compose["services"] if ignore_orphans else ()))
             if compose.preview_group and not self._needed_paths:
-                from common.composefile.preview_variables import check_preview_variables  # other stacks start faster
-
-                check_preview_variables(compose)
+                self._check_preview_variables(compose)
         return ComposeProject(
             _validate_project_name(compose.name),
             compose.with_selection(only) if only else compose,
@@ -377,7 +384,7 @@ def _find_stored_files(start: str, names: Sequence[str]) -> list[str]:
         if not os.path.isfile(os.path.join(directory, name)):
             raise CliError(
                 f"the stack's stored COMPOSE_FILE lists {name}, which is not in {directory}: "
-                "add the file to this checkout, or change the list with `shoal env set`",
+                "add the file to this checkout, merge the branch that has it, or change the list with `shoal env set`",
                 EXIT_NO_COMPOSE_FILE,
             )
     return [os.path.relpath(os.path.join(directory, name)) for name in names]

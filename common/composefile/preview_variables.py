@@ -1,16 +1,38 @@
-"""Rejects the unset variables of a preview, which would otherwise go online with an empty password or key."""
+"""Reports the variables that a preview lacks, because it would otherwise go online with an empty password or the wrong image."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
-from common.compose.variables import UNTRACED_USE
+from common.compose.variables import COMMIT_VARIABLE, LOCAL_ONLY_VARIABLES, UNTRACED_USE
 from common.composefile.contents import SECTIONS, skippable_secrets_or_configs
-from common.composefile.dotenv import find_required_inputs
+from common.composefile.dotenv import find_dotenv_references, find_required_inputs
 from common.composefile.env_files import read_env_files
 from common.composefile.load import MergedComposeFiles
 from common.composefile.variable_uses import find_variable_uses
 from common.errors import InvalidArgument
+from common.previews import PREVIEW_HOST_VARIABLE
+
+_PREDEFINED_VARIABLES = (*LOCAL_ONLY_VARIABLES, COMMIT_VARIABLE, PREVIEW_HOST_VARIABLE)
+
+
+def describe_ignored_variables(compose: MergedComposeFiles, stack: str, shell: Mapping[str, str]) -> Iterator[str]:
+    """Yield a note for each referenced variable that has another value in the shell. Values can be secret, so it shows none."""
+    for name in sorted(_find_referenced_names(compose).intersection(shell)):
+        if shell[name] == compose.env.get(name):
+            continue
+        if name in _PREDEFINED_VARIABLES:
+            yield f"Ignoring {name} in the shell: a preview cannot override it"
+        else:
+            command = f'shoal env set -p {stack} {name}="${name}"'
+            yield f"Ignoring {name} in the shell: to use it in this preview, run `{command}`"
+
+
+def _find_referenced_names(compose: MergedComposeFiles) -> set[str]:
+    names = {name for use in find_variable_uses(compose) for name in use.names}
+    for path in compose.variables.files:
+        names |= find_dotenv_references(compose.reader.read_text(path), compose.variables.layers.stored)
+    return names
 
 
 def check_preview_variables(compose: MergedComposeFiles) -> None:

@@ -13,6 +13,7 @@ from cli.compose.committed_files import CommittedFileReader
 from cli.compose.diagnostics import print_compose_warnings, reporting_compose_errors
 from cli.compose.find import ComposeProject, ProjectFiles
 from cli.compose.render import render_compose_sections
+from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import no_progress_option
 from cli.service.pinning import warn_unpinned_image
@@ -37,7 +38,7 @@ from common.compose.variables import StoredVariables, VariableLayers, project_va
 from common.composefile.contents import read_secrets_and_configs
 from common.composefile.load import MergedComposeFiles, load_compose
 from common.composefile.normalize import apply_profiles, normalize_project
-from common.composefile.preview_variables import check_preview_variables
+from common.composefile.preview_variables import check_preview_variables, describe_ignored_variables
 from common.composefile.project_variables import ProjectVariables
 from common.composefile.reader import ProjectFileReader
 from common.previews import parse_preview_name
@@ -152,6 +153,8 @@ def _load_preview(stack: str, files: tuple[str, ...], stored: StoredVariables) -
         raise CliError(
             f"a preview runs its own build of {', '.join(built)}, and `stack deploy` does not build: run `shoal up -p {stack}`"
         )
+    for note in describe_ignored_variables(compose, stack, os.environ):
+        echo(note, err=True)
     check_preview_variables(compose)
     return compose
 

@@ -266,16 +266,16 @@ def _report_effect(session: CliSession, stack: str, keys: set[str]) -> None:
             f"Each preview gets the change with its next deploy, or with `shoal env apply -p {stack}-NUMBER`.", err=True
         )
     elif len(unused.keys) < len(keys):
-        echo(_describe_effect(session, stack), err=True)
+        echo(_describe_effect(session, stack, is_preview=bool(stored.get("PreviewGroup"))), err=True)
 
 
-def _describe_effect(session: CliSession, stack: str) -> str:
+def _describe_effect(session: CliSession, stack: str, *, is_preview: bool) -> str:
     """Variables can precede the first deploy, so an unknown stack is not an error."""
     stacks: list[StackJson] = session.client.get(STACKS_PATH)
     deployed = [each["Name"] for each in stacks]
     if stack in deployed:
         return "The change takes effect with the next deploy, or with `shoal env apply`."
-    if suggestion := did_you_mean(stack, deployed):
+    if not is_preview and (suggestion := did_you_mean(stack, deployed)):
         return f"WARNING: stack {stack} is not deployed{suggestion}"
     return f"Stack {stack} is not deployed yet. The change takes effect with its first deploy."
 

@@ -284,3 +284,30 @@ def test_stack_deploy_uses_the_same_variables_and_refuses_unbuilt_images(laptop:
 
     laptop.write(project("build: ."))
     assert "shoal up -p shop-pr-1" in laptop.shoal(command, 1)
+
+
+def test_up_names_the_ignored_shell_variables_but_not_their_values(laptop: Checkout) -> None:
+    commit(laptop, {**project("environment: ['A=${TAG:-latest} $URL', BARE]"), ".env": "URL=${NESTED:-none}"})
+    with patch.dict(os.environ, TAG="hunter2", BARE="hunter2", NESTED="hunter2", UNUSED="hunter2"):
+        output = laptop.shoal(UP)
+        assert re.findall(r"Ignoring (\w+) in the shell", output) == ["BARE", "NESTED", "TAG"]
+        assert 'shoal env set -p shop-pr-1 TAG="$TAG"' in output
+        assert "hunter2" not in output
+
+        assert "did you mean" not in laptop.shoal("env set -p shop-pr-2 TAG=hunter2")
+        assert "Ignoring TAG" not in laptop.shoal("up -p shop-pr-2 --wait")
+
+
+def test_create_prints_the_most_memory_that_the_limits_allow(laptop: Checkout) -> None:
+    assert "up to 7.5GiB of memory" in laptop.shoal("preview create shop-pr --max-tasks 3")
+
+
+def test_list_shows_the_state(laptop: Checkout) -> None:
+    laptop.write(project("restart: always"))
+    for command, state in (
+        ("env set -p shop-pr-1 A=1", "not deployed"),
+        (UP, "running"),
+        ("compose -p shop-pr-1 stop", "stopped"),
+    ):
+        laptop.shoal(command)
+        assert laptop.shoal("preview ls --format {{.State}}").strip() == state
