@@ -9,6 +9,7 @@ from typing import NamedTuple
 PREVIEWS_PATH = "/shoal/v1/cluster/previews"
 PREVIEW_GROUPS_PATH = "/shoal/v1/cluster/preview-groups"
 PREVIEW_HOST_VARIABLE = "SHOAL_PREVIEW_HOST"
+PREVIEW_CPU_SHARES = 64  # for tasks and builds: 16 of them together weigh as much as one default task
 
 _PREVIEW_NAME = re.compile(r"(.+)-([0-9]+)")
 _NUMBER_IN_NAME = re.compile(r"-([0-9]+)(?=[-_/]|\Z)")

@@ -1,6 +1,7 @@
 """Tests what a preview's running tasks can reach, and how the kernel ranks them, next to production on one network."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -54,3 +55,13 @@ def test_full_name_resolves_in_other_stacks(shoald: Daemon) -> None:
 @pytest.mark.parametrize(("stack", "adjustment"), [("shop", 0), (PREVIEW, 1000)])
 def test_kernel_kills_previews_first(shoald: Daemon, stack: str, adjustment: int) -> None:
     assert int(run_shoal(shoald, "exec", f"{stack}_web", "cat", "/proc/1/oom_score_adj")) == adjustment
+
+
+def test_tasks_and_builds_of_previews_have_a_lower_cpu_weight(shoald: Daemon, tmp_path: Path) -> None:
+    script = "cat /sys/fs/cgroup/cpu.weight 2>/dev/null || cat /sys/fs/cgroup/cpu/cpu.shares"
+    production = int(run_shoal(shoald, "exec", "shop_web", "sh", "-c", script))
+    preview = int(run_shoal(shoald, "exec", f"{PREVIEW}_web", "sh", "-c", script))
+    assert preview * 5 < production
+
+    (tmp_path / "Dockerfile").write_text(f"FROM busybox\nRUN test $({script}) = {preview}\n")
+    run_shoal(shoald, "build", "-t", f"{PREVIEW}-weight", str(tmp_path))

@@ -173,7 +173,7 @@ class LocalImageBuilder:
         confinement: BuildConfinement | None = None,
     ) -> str:
         if confinement:
-            request = confine_request(request)
+            request = confine_request(request, confinement)
             await self._ensure_isolated_network()
         request, names = _normalize_request(request), [_parse_tag(text) for text in request.tags]
         max_time = parse_source_date_epoch(request.args)

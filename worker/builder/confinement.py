@@ -12,8 +12,9 @@ from common.auth.caller import DEPLOY
 from common.errors import Forbidden
 from common.model import NetworkSpec
 from common.model.container import Resources
+from common.previews import PREVIEW_CPU_SHARES
 from common.text.image_reference import ImageReference
-from worker.builder.base import BuildRequest
+from worker.builder.base import BuildConfinement, BuildRequest
 from worker.network.model.options import ICC
 
 ISOLATED_NETWORK = NetworkSpec(name="shoal-builds", driver="bridge", scope="local", options={ICC: "false"})
@@ -33,16 +34,17 @@ def foreign_image_error(preview: str, image: ImageReference) -> Forbidden:
     )
 
 
-def confine_request(request: BuildRequest) -> BuildRequest:
-    """Return the request with a process limit. Raises Forbidden for a setting that requires the admin role."""
+def confine_request(request: BuildRequest, confinement: BuildConfinement) -> BuildRequest:
+    """Return the request with a process limit and a preview's CPU weight. Raises Forbidden for a setting that requires the admin role."""
     confine_network(request.network)
     defaults = Resources()
     for name in Resources.__struct_fields__:
         if name not in _ALLOWED_RESOURCES and getattr(request.resources, name) != getattr(defaults, name):
             raise forbidden_in_build(f"set {name.replace('_', ' ')}", "omit this option")
-    return msgspec.structs.replace(
-        request, resources=msgspec.structs.replace(request.resources, pids_limit=MAX_PROCESSES)
-    )
+
+    shares = PREVIEW_CPU_SHARES if confinement.preview_id else defaults.cpu_shares
+    resources = msgspec.structs.replace(request.resources, pids_limit=MAX_PROCESSES, cpu_shares=shares)
+    return msgspec.structs.replace(request, resources=resources)
 
 
 def confine_network(mode: str) -> str:

@@ -32,6 +32,7 @@ from common.model.service import NetworkAttachmentConfig, Privileges, ResourceRe
 from common.model.shared import GenericResource, Mount, VolumeOptions
 from common.one_off import ATTACHED, ONE_OFF_LABEL
 from common.preview_data import preview_labels
+from common.previews import PREVIEW_CPU_SHARES
 from common.specs.devices import is_cdi_name, requested_gpu_count
 from common.specs.volume_labels import PLACEMENT_LABELS
 from worker.agent.containers import hooks, naming
@@ -143,15 +144,23 @@ def host_config(task: Task, context: TaskTemplateContext) -> HostConfig:
         cap_add=spec.capability_add or None,
         cap_drop=spec.capability_drop or None,
         ulimits=spec.ulimits,
-        oom_score_adj=EXPENDABLE_OOM_SCORE_ADJUSTMENT if task.preview_id else spec.oom_score_adj,
+        oom_score_adj=spec.oom_score_adj,
         extra_hosts=extra_hosts(spec.hosts) or None,
         security_opt=[*security_options(spec.privileges), *spec.security_opt] or None,
         device_requests=device_requests(task),
         **{name: getattr(spec, name) for name in _PASSTHROUGH_FIELDS},
         annotations=spec.annotations | naming.container_name_annotation(spec) | hooks.hook_annotations(spec),
     )
+    if task.preview_id:
+        config = _with_low_priority(config)
     config = defer_shared_namespaces(config)
     return _with_dns(_with_resources(config, task.spec.resources if task.spec else None), spec)
+
+
+def _with_low_priority(config: HostConfig) -> HostConfig:
+    """Make the task yield memory and CPU to production. This is not part of the spec, whose change would restart tasks."""
+    shares = min(config.cpu_shares or PREVIEW_CPU_SHARES, PREVIEW_CPU_SHARES)
+    return msgspec.structs.replace(config, oom_score_adj=EXPENDABLE_OOM_SCORE_ADJUSTMENT, cpu_shares=shares)
 
 
 def expand_mount_templates(mount: Mount, context: TaskTemplateContext) -> Mount:
