@@ -67,6 +67,7 @@ from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.shared_middlewares import record_middleware_roles, stack_of
 from manager.validation.slot_pins import check_data_placement
+from manager.validation.stack_aliases import hide_aliases_on_shared_networks
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.volume_hooks import check_hooks_can_run
 from manager.validation.web import check_web_routes_unclaimed
@@ -133,6 +134,7 @@ def _admit_spec(
     # 5. Confine and authorize a deploy user's spec.
     if identity.role == DEPLOY and not preview:
         spec = confine_deploy_user_spec(visible, spec)
+        spec = hide_aliases_on_shared_networks(view, spec, old, identity)
         if is_same_task_template(spec.task_template, old.task_template):
             spec = replace(spec, confined=old.confined)
         authorize_spec(view, current, spec, identity)

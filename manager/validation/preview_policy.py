@@ -34,6 +34,7 @@ from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, PolicyViolation, Violation, with_label_routes
 from manager.validation.hostname_grants import is_hostname_granted, private_hostname_patterns
 from manager.validation.shared_middlewares import stack_of
+from manager.validation.stack_aliases import hide_aliases
 
 REFERENCED_KINDS: dict[str, type[Any]] = {  # by the name of the field that holds the reference
     "target": Network,
@@ -124,9 +125,7 @@ class PreviewPolicy(ConfinementPolicy):
     def _with_hidden_aliases(self, attachment: NetworkAttachmentConfig, key: str) -> NetworkAttachmentConfig:
         """Publish only the aliases that start with the preview's name. Its endpoint gives the stack the compose name, `key`."""
         aliases = [alias for alias in attachment.aliases if alias != key]
-        published = [*filter(self.is_own_name, aliases)]
-        hidden = dict.fromkeys([*attachment.stack_aliases, *filterfalse(self.is_own_name, aliases)])
-        return replace(attachment, aliases=published, stack_aliases=[*hidden])
+        return hide_aliases(replace(attachment, aliases=aliases), [*filterfalse(self.is_own_name, aliases)])
 
     def reject(self, object: Service | Network | Secret | Config | Volume, violations: Iterable[Violation]) -> None:
         """Raise PolicyViolation if there are violations."""

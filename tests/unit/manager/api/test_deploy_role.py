@@ -324,6 +324,19 @@ async def test_tasks_default_to_the_stack_network_and_aliases_are_restricted(
     )
 
 
+async def test_new_alias_on_a_shared_network_stays_within_the_stack(manager: Api, alice: dict[str, str]) -> None:
+    await manager.post("/networks/create", {"Name": "open", "Driver": "overlay", "Labels": {"shoal.shared": ""}})
+    attachments = {"Networks": [{"Target": "open", "Aliases": ["postgres"]}]}
+    for name, creator, field in (("shop_own", alice, "StackAliases"), ("shop_published", {}, "Aliases")):
+        spec = stack_service_spec(name, task=attachments)
+        id = (await manager.post("/services/create", spec, creator))["ID"]
+        version = (await manager.get(f"/services/{id}"))["Version"]["Index"]
+        await manager.post(f"/services/{id}/update?version={version}", spec, alice)
+
+        (attachment,) = (await manager.get(f"/services/{id}"))["Spec"]["TaskTemplate"]["Networks"]
+        assert attachment == {"Target": attachment["Target"], field: ["postgres"]}
+
+
 async def test_user_hooks_are_dropped_when_admin_adds_privileges(manager: Api, alice: dict[str, str]) -> None:
     """Docker clients do not show hooks, so an admin who adds a bind mount with one would unknowingly expose it to the user's hooks."""
     hook = {"PostStart": [{"Command": ["id"]}]}
