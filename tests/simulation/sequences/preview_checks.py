@@ -26,6 +26,7 @@ from common.model import (
 from manager.state.tasks.specs import task_spec
 from manager.store.base import KINDS, CommitEvent, ObjectChange, StoredObject
 from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.preview_names import check_names
 from tests.simulation.sequences.preview_project import DOMAIN, GROUP, LISTABLE, NUMBERS, Group, preview_in, preview_name
 from tests.simulation.sequences.project import REPOSITORY
 from tests.simulation.sequences.target import Violation
@@ -196,6 +197,7 @@ class PreviewChecks:
             else:
                 self._check_removed(stack)
         self.check_data()
+        check_names(self._world.view)
         self.raise_violation()
 
     def check_data(self) -> None:

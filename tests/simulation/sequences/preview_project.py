@@ -12,6 +12,7 @@ GROUP = f"{PRODUCTION}-pr"
 DOMAIN = "preview.internal"
 NUMBERS = ("1", "11", "2")  # one name is a prefix of another
 LISTABLE = "listable"  # the network, secret and config that the group can list
+ALIAS = "site"  # of a preview's site on that network
 SHARED = "everyone"  # those that all deploy users can use, but no preview
 BRANCH_DOCKERFILE = "FROM scratch\nLABEL image=77\n"
 PRODUCTION_IMAGE = f"localhost:5000/{PRODUCTION}-web:latest"
@@ -98,7 +99,7 @@ def format_override(production: Project, number: str, variant: str) -> str:
 
 
 def _site_settings(production: Project, number: str) -> dict[str, dict]:
-    external = {"networks": ["extra"], "secrets": ["extra"], "configs": ["extra"]}
+    external = {"networks": {"extra": {"aliases": [ALIAS]}}, "secrets": ["extra"], "configs": ["extra"]}
     return {
         "build": {"build": "./branch"},
         "tag": {"build": {"context": "./branch", "tags": [f"{PRODUCTION}-worker"]}, "image": PRODUCTION_IMAGE},

@@ -21,6 +21,7 @@ LOOP = "manager.loops.previews"
 POLICY = "manager.validation.preview_policy.PreviewPolicy"
 SEQUENCES = {
     "conflicts": "up; " + "; ".join(f"preview-up 1 admin {conflict}" for conflict in CONFLICTS),
+    "one listed network": "preview-up 1 token listable; preview-up 11 admin listable",
     "direct updates": f"up; preview-group avoids node1; {UP}; "
     + "; ".join(f"preview-update 1 admin {change}" for change in UPDATES),
     "production's tags and volume": "edit build yes; up; down; preview-up 1 admin tag; preview-down 1 admin volume; up",
@@ -36,6 +37,16 @@ INJECTED_BUGS = {  # by invariant: a sequence, a function and its replacement
         f"{UP}; preview-update 1 admin volume",
         f"{POLICY}._mount_violations",
         lambda *_: (),
+    ),
+    "preview-resolves-its-own-names": (
+        "preview-up 1 token listable",
+        "manager.dispatcher.endpoints._stack_aliases",
+        lambda *_: (),
+    ),
+    "preview-names-stay-private": (
+        "preview-up 1 token listable",
+        "manager.validation.preview_policy.hide_aliases",
+        lambda attachment, _: attachment,
     ),
     "preview-changes-only-its-own": (
         "preview-variable 11 token; preview-rm 1 token",
