@@ -22,7 +22,7 @@ LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequ
     worker/test_project_content_properties.py)
 # The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
 LONG_LABS := $(patsubst %,tests/integration/test_%.py,cluster_access cluster_encryption cluster_host_changes database demo disk_space \
-    failover_offline manual_cluster preview_absent_node remote_containers up_transfer upgrade web_cluster)
+    failover_offline manual_cluster preview_absent_node preview_isolation remote_containers up_transfer upgrade web_cluster)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled

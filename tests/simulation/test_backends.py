@@ -2,12 +2,19 @@
 
 from datetime import timedelta
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Deployment, Service, Task, TaskState
-from common.model.feature_gates import CONNECTION_DRAINS, ENDPOINT_DEPENDENCIES, PORT_HOLDS, SUPPORTED_FEATURES
+from common.model.feature_gates import (
+    CONNECTION_DRAINS,
+    ENDPOINT_DEPENDENCIES,
+    PORT_HOLDS,
+    STACK_ALIASES,
+    SUPPORTED_FEATURES,
+)
 from common.model.service_policy import BackendRole
 from common.model.task import MAX_HOLD_TIME, NetworkUse
 from common.protocol.wire import Assignments, ServiceEndpoint
@@ -370,6 +377,21 @@ def assign(shop: Shop, without: str = "") -> Assignments:
     """Return the assignments of a node that lacks the feature `without`."""
     node = NodeAssignments("node", SubscriptionIndex(), lambda: None, print, {*SUPPORTED_FEATURES} - {without})
     return node.take_snapshot(shop.view)
+
+
+def test_older_node_receives_no_stack_alias_and_the_same_tasks() -> None:
+    shop = Shop(app=define())
+    (service,) = shop.view.all(Service)
+    template = service.spec.task_template
+    networks = [replace(each, stack_aliases=["private-name"]) for each in template.networks]
+    spec = replace(service.spec, task_template=replace(template, networks=networks))
+    shop.commit(PutObject(replace(service, spec=spec)))
+
+    current = assign(shop)
+    older = assign(shop, without=STACK_ALIASES)
+    assert b"private-name" in msgspec.msgpack.encode(current.endpoints)
+    assert b"private-name" not in msgspec.msgpack.encode(older)
+    assert older.tasks == current.tasks
 
 
 def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:
