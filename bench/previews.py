@@ -1,4 +1,4 @@
-"""Measures a preview's first deploy against an ordinary stack's, and what creating and removing previews leaves behind.
+"""Measures a preview's first deploy against an ordinary stack's and the next preview's, and what removing previews leaves behind.
 
 Each deploy builds a new image, and has a named volume, an anonymous one and a config. In the cycles, it also mounts project paths,
 which a local ordinary stack would only bind. The registry keeps a deleted blob's data for ten minutes after its push, so each of the
@@ -25,6 +25,7 @@ from worker.images.retention import RetainedBlobs
 
 ROUNDS = 9
 CYCLES = 100
+DEPENDENCY_SECONDS = 20
 GROUP = "shop-pr"
 _CONTENT_SIZE = 1 << 20
 _REGISTRY_FLAGS = ("--registry", "localhost:5000")
@@ -45,6 +46,8 @@ _LIST_PATHS = (
 def main(cycles: int = CYCLES) -> Iterator[BenchResult]:
     with build_clients() as run, run_shoald(*_REGISTRY_FLAGS) as (ours, _):
         yield _compare_first_deploys(run, ours.url)
+    with build_clients() as run, run_shoald(*_REGISTRY_FLAGS) as (ours, _):
+        yield _compare_pull_requests(run, ours.url)
     with build_clients() as run, run_shoald(*_REGISTRY_FLAGS) as (ours, daemon):
         yield from _measure_cycles(run, ours, daemon.root, cycles)
 
@@ -70,6 +73,24 @@ def _compare_first_deploys(run: BuildClients, url: str) -> BenchResult:
     return comparison_ms("preview_first_deploy_ms", preview, "ordinary stack", [ordinary])
 
 
+def _compare_pull_requests(run: BuildClients, url: str) -> BenchResult:
+    """Deploy two pull requests with default settings. They have the same dependencies, but different code."""
+    _create_group(run, url)
+    steps = ("COPY requirements /", f"RUN sleep {DEPENDENCY_SECONDS} && cp /requirements /installed", "COPY code /")
+    (run.project_dir / "Dockerfile").write_text("\n".join(("FROM busybox", *steps)))
+    (run.project_dir / "requirements").write_bytes(os.urandom(_CONTENT_SIZE))
+    web = {"build": ".", "command": "httpd -f", "stop_signal": "SIGKILL"}
+    (run.project_dir / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+
+    def deploy(number: int) -> float:
+        (run.project_dir / "code").write_text(f"change {number}")
+        return run.time_shoal(url, "up", "-p", f"{GROUP}-{number}", "--wait")
+
+    first = deploy(1)
+    second = deploy(2)
+    return comparison_ms("preview_second_pull_request_ms", second, "first pull request", [first])
+
+
 def _measure_cycles(run: BuildClients, ours: BenchDaemon, root: Path, cycles: int) -> Iterator[BenchResult]:
     _create_group(run, ours.url)
     objects = _count_objects(ours)
@@ -80,6 +101,7 @@ def _measure_cycles(run: BuildClients, ours: BenchDaemon, root: Path, cycles: in
         _deploy(run, ours.url, stack, ["./static:/static:ro", "./uploads:/uploads"])
         run.time_shoal(ours.url, "preview", "rm", stack)
         if number in (baseline, cycles):
+            _recreate_group(run, ours)
             if cycles >= CYCLES:
                 _wait_for_registry(root)
             kilobytes[number] = _measure_disk(root) / 1000
@@ -96,6 +118,13 @@ def _measure_cycles(run: BuildClients, ours: BenchDaemon, root: Path, cycles: in
 
 def _create_group(run: BuildClients, url: str) -> None:
     run.time_shoal(url, "preview", "create", GROUP, "--domain", "preview.internal")
+
+
+def _recreate_group(run: BuildClients, ours: BenchDaemon) -> None:
+    """Delete the group's build cache, which outlasts its previews."""
+    run.time_shoal(ours.url, "preview", "rm", GROUP)
+    poll_until(lambda: not ours.client.get("/system/df")["BuildCache"], 60)
+    _create_group(run, ours.url)
 
 
 def _deploy(run: BuildClients, url: str, stack: str, mounts: Sequence[str] = ()) -> float:
