@@ -142,7 +142,7 @@ def test_previews_guide_deploys_and_removes_a_pull_request(server: ClusterLab) -
         assert scripts.index("CREATE TABLE") < scripts.index("INSERT INTO")
 
     steps = yaml.safe_load(reader.run("cat .github/workflows/preview.yml"))["jobs"]["preview"]["steps"]
-    _install, connect, deploy, remove = (step["run"] for step in steps if "run" in step)
+    _install, connect, deploy, link, remove = (step["run"] for step in steps if "run" in step)
     reader.run("export PREVIEW=gallery-pr-42 RUNNER_TEMP=$(mktemp -d) GITHUB_ENV=$(mktemp)")
     reader.run(f"{connect}export $(cat $GITHUB_ENV)")
     for title in ("Reopened", "Force-pushed"):
@@ -150,6 +150,7 @@ def test_previews_guide_deploys_and_removes_a_pull_request(server: ClusterLab) -
         reader.run("git -c user.name=me -c user.email=me@example.com commit -qa --amend --no-edit")
         assert "WARNING" not in reader.run(f"git clone -q --depth 1 file://$HOME {title}; cd {title}; {deploy}")
         assert title in reader.run("shoal exec gallery-pr-42_web cat index.html")
+    assert "target_url=https://42.preview.localhost" in reader.run(f'gh() {{ echo "$@"; }}; {link}')
     reader.run(remove)
     assert reader.run("shoal preview ls -q") == ""
 

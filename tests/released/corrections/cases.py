@@ -33,4 +33,5 @@ CORRECTIONS: dict[str, Correction] = {
     "stopped-database": Correction("Stopped data store", wrong="stopped", right="running"),
     "stale-import": Correction("Build cache", wrong="old", right="new"),
     "excluded-file": Correction("BuildKit's results", wrong="code password", right="code"),
+    "preview-commit": Correction("Commit of a preview", wrong="rolled back", right="serving"),
 }
