@@ -69,6 +69,10 @@ STEPS = {
     "lock taken twice": "RUN --mount=type=cache,id=l,target=/x,sharing=locked "
     "--mount=type=cache,id=l,target=/y,sharing=locked touch /x/f && test -f /y/f",
     "cache owner": "RUN --mount=type=cache,target=/c true\nUSER 7\nRUN --mount=type=cache,target=/c,uid=7 touch /c/f",
+    "mode of a seeded cache": "RUN mkdir -m 777 /p && mkdir -m 700 /q\nFROM busybox\n"
+    "RUN --mount=type=cache,from=first,source=/p,target=/c test $(stat -c %a /c) = 777\n"
+    "RUN --mount=type=cache,from=first,source=/q,target=/c test $(stat -c %a /c) = 700",
+    "network of the build": "RUN --network=default test ! -e /sys/class/net/eth0",
     "target stage": "ARG TARGETSTAGE\nRUN test $TARGETSTAGE = first",
 }
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -62,16 +62,22 @@ class RunStepMounts:
             return await self._digest(spec, reporter)
         if not spec.source.strip("/") and copy_from_context(self._stage, spec.origin) is None:
             return identity  # contexts use a digest instead, because their identity also changes with mtimes
-        cache, key = self._stage.build.components.digests, self._stage.build.cache_key("mounted", identity, spec.source)
+        cache = self._stage.build.components.digests
+        key = self._stage.build.cache_key("mounted", identity, spec.source, self._covers_directory(spec))
         if key not in cache:
             cache[key] = {"digest": await self._digest(spec, reporter)}
         return str(cache[key]["digest"])
 
+    def _covers_directory(self, spec: RunMount) -> bool:
+        """Return whether the mounted directory's own mode and owner are inputs. Clients do not send those of a context's root."""
+        return bool(spec.source.strip("./")) and not self._stage.build.replays_old_cache
+
     async def _digest(self, spec: RunMount, reporter: BuildStepReporter) -> str:
         build = self._stage.build
+        top = self._covers_directory(spec)
         async with open_copy_from_source(self._stage, spec.origin, reporter) as root:
             source: SourcePattern = {"root": str(root), "pattern": spec.source or "/", "literal": True}
-            result = await build.helpers.run(DigestSourcesJob(do="digest", sources=[source], owners=True))
+            result = await build.helpers.run(DigestSourcesJob(do="digest", sources=[source], owners=True, top=top))
         return str(result["digest"])
 
     async def prepare(self, work_dir: Path, reporter: BuildStepReporter, stack: AsyncExitStack) -> PreparedRunMounts:
@@ -159,6 +165,8 @@ class RunStepMounts:
                         unpack=False,
                     )
                 )
+                if not (spec.uid or spec.gid or spec.mode):
+                    _inherit_owner_and_mode(root, seed, spec.source)
         return root
 
     def _mount_subpath(
@@ -223,6 +231,19 @@ class RunStepMounts:
                     prepared.env.append(f"SSH_AUTH_SOCK={target}")
             elif spec.required:
                 raise InvalidArgument(f"no SSH agent {id!r} is forwarded from the client: pass --ssh {id}")
+
+
+def _inherit_owner_and_mode(cache: Path, seed: Path, source: str) -> None:
+    """Give a new cache the owner and mode of the directory that it was filled from."""
+    with ExitStack() as stack:
+        root_fd = os.open(seed, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        stack.callback(os.close, root_fd)
+        fd = open_in_root(root_fd, source.strip("/") or ".", os.O_PATH)
+        stack.callback(os.close, fd)
+        status = os.fstat(fd)
+    if stat.S_ISDIR(status.st_mode):
+        os.chown(cache, status.st_uid, status.st_gid)
+        cache.chmod(stat.S_IMODE(status.st_mode))
 
 
 def _add_tmpfs(spec: RunMount, prepared: PreparedRunMounts) -> None:

@@ -40,7 +40,7 @@ async def execute_run_instruction(stage: RunningStage, reporter: BuildStepReport
     state, build = stage.state, stage.build
     script = _make_script(stage, instr)
     mounts = RunStepMounts(stage, instr.mounts)
-    network = instr.network or build.request.network
+    network = build.request.network if instr.network in ("", "default") else instr.network
     if build.confinement:
         network = confine_network(network)
     env = [*state.config.env, *state.build_args()]

@@ -16,6 +16,7 @@ class SourceSelection(TypedDict):
     owners: bool  # whether the files keep their owners
     exclude: NotRequired[list[str]]
     parents: NotRequired[bool]
+    top: NotRequired[bool]  # whether the digest covers a source directory's own mode and owner
 
 
 class DigestSourcesJob(SourceSelection):

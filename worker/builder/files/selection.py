@@ -61,9 +61,8 @@ def digest_sources(job: SourceSelection) -> dict[str, Any]:
                     "utf-8", "surrogateescape"
                 )
             )
-            for entry, data in CopySourceTree(item.root, item.source, "", excluded).entries(
-                top=item.copies_source_itself
-            ):
+            top = item.copies_source_itself or job.get("top", False)
+            for entry, data in CopySourceTree(item.root, item.source, "", excluded).entries(top=top):
                 _hash_entry(digest, entry, data, owners=job["owners"])
         kinds = {"dir" if item.source.is_dir else "file" for item in sources}
         return {
