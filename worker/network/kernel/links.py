@@ -72,7 +72,7 @@ def _keep_advertised_routes() -> None:
         *_, flags, interface = line.split()
         if int(flags, 16) & _RA_DEFAULT_ROUTE_FLAGS == _RA_DEFAULT_ROUTE_FLAGS:
             setting = f"net/ipv6/conf/{interface}/accept_ra"
-            if read_sysctl(setting) == "1":
+            if (Path("/proc/sys") / setting).read_text().strip() == "1":
                 set_sysctl(setting, "2")
 
 
