@@ -9,11 +9,12 @@ from ipaddress import ip_interface, ip_network
 from pathlib import Path
 
 from common.errors import NotFound
-from common.ids import random_hex_id
+from common.ids import random_hex_id, random_object_id
 from common.model import AttachedContainer, Network, NetworkSpec
 from common.model.container import EndpointIPAMConfig, EndpointSettings
 from common.model.network import IPAM, IPAMPool
 from common.protocol.attachment_api import NetworkAttachResponse
+from common.protocol.wire import Peer
 from common.settings import DaemonSettings
 from tests.harness.machine import run_in_netns
 from tests.harness.netns import Host, host
@@ -121,6 +122,18 @@ async def network_testbed(*, dns: Sequence[str] = ()) -> AsyncIterator[NetworkTe
             await testbed.networks.remove_unused(set)  # otherwise an encrypted network's helper process would leak
             await testbed.networks.shut_down()
             shutil.rmtree(directory)
+
+
+def make_overlay(name: str = "app", pool: str = "", **options: str) -> Network:
+    """Return an overlay network. It is dual-stack unless `pool` specifies a single subnet."""
+    pools = [IPAMPool(subnet="10.50.0.0/24", gateway="10.50.0.1"), IPAMPool(subnet="fd50::/64", gateway="fd50::1")]
+    pools = [IPAMPool(subnet=pool, gateway=str(ip_network(pool)[1]))] if pool else pools
+    spec = NetworkSpec(name=name, driver="overlay", attachable=True, options=options)
+    return Network(id=random_object_id(), spec=spec, ipam=IPAM(config=pools), vni=77)
+
+
+def make_peer(network: Network, host: str, *addresses: str, node: str = "other") -> Peer:
+    return Peer(network_id=network.id, node_id=node, host=host, port=4790, addresses=[*addresses])
 
 
 def tcp(container_port: int, host_port: int = 0, host_ip: str = "") -> PortMapping:

@@ -9,10 +9,9 @@ from pathlib import Path
 import pytest
 
 from common.model import NetworkSpec
+from tests.harness.dns_client import dns_lookup
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in
-from tests.harness.networks import NetworkTestbed, address, address6, network_testbed, tcp
-from tests.integration.test_network_dns import dns_lookup
-from tests.integration.test_network_tunnels import make_overlay
+from tests.harness.networks import NetworkTestbed, address, address6, make_overlay, network_testbed, tcp
 from worker.builder.confinement import ISOLATED_NETWORK
 from worker.builder.sandboxes import BuildNetworkSandboxPool
 from worker.network.assembly.build_uplink import IPV6_BUILD_NETWORK

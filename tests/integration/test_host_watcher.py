@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from common.model import Network, NetworkSpec, Node, NodeDescription, WireGuard
 from manager.findings.nodes import ingress_findings
 from tests.harness.netns import call_greeter, greeter, in_namespace
-from tests.harness.networks import NetworkTestbed, network_testbed
-from tests.integration.test_network_tunnels import make_overlay, make_peer
+from tests.harness.networks import NetworkTestbed, make_overlay, make_peer, network_testbed
 from worker.host.host import host_info
 from worker.network.base import LocalNodeInfo, NetworkSandbox
 from worker.network.wireguard import keys

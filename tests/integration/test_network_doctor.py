@@ -11,12 +11,11 @@ from common.model import Network
 from common.model.service import PortConfig
 from common.protocol.doctor import NetworkDifference
 from common.protocol.wire import Backend, ServiceEndpoint
+from tests.harness.dns_client import dns_lookup
 from tests.harness.netns import in_namespace
-from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment, tcp
+from tests.harness.networks import NetworkTestbed, make_overlay, make_peer, network_testbed, static_attachment, tcp
 from tests.harness.wait import eventually
-from tests.integration.test_network_dns import dns_lookup
 from tests.integration.test_network_services import make_service_endpoint
-from tests.integration.test_network_tunnels import make_overlay, make_peer
 from worker.network.base import LocalNodeInfo, NetworkSandbox
 from worker.network.doctor import dns_checks, doctor
 

@@ -8,10 +8,10 @@ import pytest
 from common.errors import Conflict, Forbidden, InvalidArgument, NotAcceptable, NotFound, Unsupported
 from common.model import NetworkSpec
 from common.model.container import EndpointSettings
+from tests.harness.dns_client import dns_lookup
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable
 from tests.harness.networks import address, network_testbed, spec_with_subnet, static_attachment, tcp
 from tests.harness.wait import until
-from tests.integration.test_network_dns import dns_lookup
 from worker.network.base import NetworkAttachmentRequest
 from worker.network.kernel import namespaces
 from worker.network.kernel.nft import NftError

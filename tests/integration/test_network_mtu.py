@@ -6,8 +6,7 @@ from msgspec.structs import replace
 from common.errors import InvalidArgument
 from common.model import WireGuard
 from tests.harness.netns import call_greeter, greeter, in_namespace
-from tests.harness.networks import address, network_testbed, spec_with_subnet
-from tests.integration.test_network_tunnels import make_overlay, make_peer
+from tests.harness.networks import address, make_overlay, make_peer, network_testbed, spec_with_subnet
 from worker.network.base import LocalNodeInfo
 from worker.network.wireguard import keys
 

@@ -12,11 +12,11 @@ from common.model.network import IPAM, IPAMPool
 from common.model.service import PortConfig
 from common.protocol.wire import Backend, ServiceEndpoint
 from tests.harness import sctp
+from tests.harness.dns_client import dns_lookup
 from tests.harness.machine import run_in_netns
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in
 from tests.harness.networks import NetworkTestbed, address, network_testbed, static_attachment, tcp
 from tests.harness.wait import eventually, until
-from tests.integration.test_network_dns import dns_lookup
 from worker.network.base import NetworkSandbox
 
 VIP = "10.0.9.2"

@@ -1,32 +1,15 @@
 """Tests that the kernel's VXLAN entries match the configured peers after updates and restarts, and are removed with the network."""
 
-from ipaddress import ip_network
-
 import pytest
 from msgspec.structs import replace
 
 from common.errors import Conflict, Unsupported
-from common.ids import random_object_id
-from common.model import Network, NetworkSpec, WireGuard
-from common.model.network import IPAM, IPAMPool
-from common.protocol.wire import Peer
+from common.model import Network, WireGuard
 from tests.harness.netns import in_namespace
-from tests.harness.networks import NetworkTestbed, network_testbed, static_attachment
+from tests.harness.networks import NetworkTestbed, make_overlay, make_peer, network_testbed, static_attachment
 from tests.harness.wait import eventually
 from worker.network.base import LocalNodeInfo
 from worker.network.wireguard import keys, uapi, userspace
-
-
-def make_overlay(name: str = "app", pool: str = "", **options: str) -> Network:
-    """Return an overlay network. It is dual-stack unless `pool` specifies a single subnet."""
-    pools = [IPAMPool(subnet="10.50.0.0/24", gateway="10.50.0.1"), IPAMPool(subnet="fd50::/64", gateway="fd50::1")]
-    pools = [IPAMPool(subnet=pool, gateway=str(ip_network(pool)[1]))] if pool else pools
-    spec = NetworkSpec(name=name, driver="overlay", attachable=True, options=options)
-    return Network(id=random_object_id(), spec=spec, ipam=IPAM(config=pools), vni=77)
-
-
-def make_peer(network: Network, host: str, *addresses: str, node: str = "other") -> Peer:
-    return Peer(network_id=network.id, node_id=node, host=host, port=4790, addresses=[*addresses])
 
 
 def tunnel_entries(node: NetworkTestbed, network: Network) -> set[str]:
