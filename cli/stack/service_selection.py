@@ -20,7 +20,7 @@ from cli.escape import echo
 from cli.names.dependencies import find_dependencies, list_dependency_keys
 from cli.names.services import Service, compose_service_name, is_one_off
 from cli.service.health import fetch_service_health
-from cli.stack.checkout.variables import fetch_stored_variables
+from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
 from cli.stack.deployed.service_files import describe_project, describe_service_files
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import project_service_key
@@ -70,6 +70,10 @@ class ServiceSelector:
         orphans = self.selection.unselected - self._project.inactive if remove_orphans else ()
         return sorted(self._project.enabled.union(orphans))
 
+    @property
+    def other_project(self) -> frozenset[str]:
+        return self.selection.other_project if self._loader.has_files else frozenset()
+
     @cached_property
     def selection(self) -> ServiceSelection:
         project = self._project
@@ -83,7 +87,7 @@ class ServiceSelector:
         return select_services(project, [*map(self._with_state, deployed)])
 
     def _select_own(self) -> list[Service]:
-        others = self.selection.other_project
+        others = self.other_project
         if others:
             echo(describe_other_project(others), err=True)
         return [service for service in self._listed if _project_key(service) not in others]
@@ -150,13 +154,7 @@ class ServiceSelector:
 
     @cached_property
     def _stored_loader(self) -> ProjectLoader:
-        """Follow a stored COMPOSE_FILE, unless this checkout lacks one of its files."""
-        loader = self._loader.with_stored(self._stored)
-        try:
-            loader.find_files()
-        except CliError:
-            return self._loader
-        return loader
+        return with_stored_files(self._loader, self._stored)
 
     @cached_property
     def _summary(self) -> StackSummaryJson:

@@ -15,16 +15,15 @@ from cli.flags.shared import stop_timeout_option
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
-from cli.stack.checkout.variables import with_stored_variables
+from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
 from cli.stack.confirm.announce import announce_target
 from cli.stack.confirm.target import can_ask_about_target, confirm_origin, confirm_remote_target
 from cli.stack.current import create_selector, select_stack_services
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.down.image_removal import list_project_images, remove_project_images
 from cli.stack.down.teardown import remove_stack, remove_with_dependents
-from cli.stack.down.volume_scope import read_volume_scope
+from cli.stack.down.volume_scope import read_volume_scope, with_other_project
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
-from common.compose.service_names import cluster_service_name
 from common.composefile.pre_start import pre_start_job_names
 from common.errors import ShoalError
 
@@ -72,7 +71,7 @@ def down(
     loader = ProjectLoader(options)
     name = loader.find_name(exit_code=1)
     if not options.name and not options.files:
-        loader = _with_stored_files(session, loader)
+        loader = with_stored_files(loader, fetch_stored_variables(session.client, name))
     files = loader.find_files() if loader.has_files else None
     announce_target(session, name, files)
     scope = {} if remove_orphans else loader.directory_scope()
@@ -101,9 +100,7 @@ def down(
             echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return
 
-    others = selector.selection.other_project if files else frozenset()
-    if volume_scope:
-        volume_scope = volume_scope._replace(other_services=[cluster_service_name(name, key) for key in sorted(others)])
+    others = selector.other_project
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
         remove_stack(
@@ -113,7 +110,7 @@ def down(
             scope=scope,
             timeout=timeout,
             prompt=prompt,
-            volume_scope=volume_scope,
+            volume_scope=with_other_project(volume_scope, name, others),
             project_services=_list_project_services(session, loader, files, remove_orphans=remove_orphans),
             selected=selector.list_selected_keys(remove_orphans=remove_orphans),
             other_services=() if remove_orphans else others,
@@ -121,9 +118,7 @@ def down(
     except ApiError as error:
         if error.status != 404:
             raise
-        echo(f"Nothing to remove: stack {name} does not exist", err=True)
-        if volumes:
-            _name_leftover_volumes(session, name)
+        _report_missing_stack(session, name, volumes=volumes)
     remove_project_images(session.client, name, images)
 
 
@@ -162,6 +157,12 @@ def _list_project_services(
     return sorted(map(str, keys))
 
 
+def _report_missing_stack(session: CliSession, stack: str, *, volumes: bool) -> None:
+    echo(f"Nothing to remove: stack {stack} does not exist", err=True)
+    if volumes:
+        _name_leftover_volumes(session, stack)
+
+
 def _name_leftover_volumes(session: CliSession, stack: str) -> None:
     """List the unused volumes that are named after a removed stack. Without its record, nothing proves that it owned them."""
     with suppress(ApiError):
@@ -169,13 +170,3 @@ def _name_leftover_volumes(session: CliSession, stack: str) -> None:
         unused = (each["Name"] for each in volumes if not each["Services"])
         if names := " ".join(name for name in unused if name.startswith(f"{stack}_")):
             echo(f"Volumes with its name remain. To delete them, run `shoal volume rm --cluster {names}`", err=True)
-
-
-def _with_stored_files(session: CliSession, loader: ProjectLoader) -> ProjectLoader:
-    """Follow a stored COMPOSE_FILE, unless this checkout lacks one of its files."""
-    stored = with_stored_variables(session.client, loader)
-    try:
-        stored.find_files()
-    except CliError:
-        return loader
-    return stored

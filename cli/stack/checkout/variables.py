@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject, ComposeProjectOptions, ProjectLoader
@@ -52,6 +52,16 @@ def fetch_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:
 
 def with_stored_variables(client: DaemonClient, loader: ProjectLoader) -> ProjectLoader:
     return loader.with_stored(fetch_stored_variables(client, loader.find_name()))
+
+
+def with_stored_files(loader: ProjectLoader, stored: StoredVariables) -> ProjectLoader:
+    """Use the stored variables, unless this checkout lacks a file of their COMPOSE_FILE."""
+    complete = loader.with_stored(stored)
+    try:
+        complete.find_files()
+    except CliError:
+        return loader
+    return complete
 
 
 def load_stack_project(client: DaemonClient, options: ComposeProjectOptions) -> ComposeProject:

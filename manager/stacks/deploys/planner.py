@@ -108,11 +108,7 @@ def plan_deploy(
     The services in `live_specs` get those specs instead of the project's (manager/stacks/deploys/live_specs.py).
     """
     requested = prepared.deployment
-    prepared = keep_legacy_service_specs(view, prepared)
-    prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
-    prepared = keep_other_project(view, prepared)
-    if prepared.deployment.only and not prepared.translated.errors:
-        prepared = select_services(view, prepared)
+    prepared = _limit_to_affected_services(view, prepared)
     if find_group_of_stack(view, prepared.name) and not (restored or live_specs):
         from manager.stacks.preview_conflicts.report import check_preview_conflicts  # it loads a YAML library
 
@@ -182,6 +178,15 @@ def plan_deploy(
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
     return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments))
+
+
+def _limit_to_affected_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
+    prepared = keep_legacy_service_specs(view, prepared)
+    prepared = keep_foreign_services(view, keep_services_with_bind_mounts(view, prepared))
+    prepared = keep_other_project(view, prepared)
+    if prepared.deployment.only and not prepared.translated.errors:
+        prepared = select_services(view, prepared)
+    return prepared
 
 
 def _describe_blocked_failovers(planned: StoreView, stack: Stack, prepared: PreparedDeployment) -> dict[str, str]:

@@ -55,8 +55,7 @@ def foreign_volume_warnings(view: StoreView, stack: str, services: Mapping[str, 
 def check_no_second_data_store(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
     """Raise DeployRejected if a new data store would write the files of another stack's service of the same name."""
     new = {key: spec for key, spec in services.items() if _is_new(view, spec)}
-    if errors := [*_find_second_data_stores(view, stack, new)]:
-        raise DeployRejected(errors)
+    _reject_second_data_stores(view, stack, new)
 
 
 def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]) -> None:
@@ -68,8 +67,12 @@ def check_no_second_data_store_starts(view: StoreView, changes: Sequence[Change]
     planned = view_after_changes(view, changes)
     for service in started:
         key = compose_service_key(service.spec.name, service.spec.labels)
-        if errors := [*_find_second_data_stores(planned, stack_name_of(service), {key: service.spec})]:
-            raise DeployRejected(errors)
+        _reject_second_data_stores(planned, stack_name_of(service), {key: service.spec})
+
+
+def _reject_second_data_stores(view: StoreView, stack: str, services: Mapping[str, ServiceSpec]) -> None:
+    if errors := [*_find_second_data_stores(view, stack, services)]:
+        raise DeployRejected(errors)
 
 
 def _find_started_services(view: StoreView, changes: Sequence[Change]) -> Iterator[Service]:
