@@ -36,7 +36,12 @@ _FAILURES = (
     ),
     ("Host key verification failed", "its host key is not trusted. Run `{login}` once to check and accept the key"),
     (
-        r"Permission denied \(|Too many authentication failures",
+        "Too many authentication failures",
+        "the server rejected the login after ssh had offered too many keys. Check the user name, and select this host's key "
+        "with `IdentityFile` and `IdentitiesOnly yes` in ~/.ssh/config",
+    ),
+    (
+        r"Permission denied \(",
         "the server rejected the login. Check the user name, and load your key with `ssh-add` or install it with `ssh-copy-id`",
     ),
     ("Could not resolve hostname", "the hostname does not resolve. Check its spelling and your ssh configuration"),

@@ -38,8 +38,8 @@ def describe_volume_pools(plans: Sequence[HostPlan], choice: str) -> str:
     if is_disk(choice):
         return f"{choice} will be formatted as the XFS volume pool on {names}."
     return (
-        f"Volumes will be kept in an XFS pool file on {names}, for fast replication and backups. It starts with a third of the "
-        "free disk space, and is resized automatically. To skip it, pass --volume-pool off."
+        f"Volumes will be kept in an XFS pool file on {names}, for fast replication and backups. It reserves most of the "
+        "free disk space, and returns what it does not use as the disk fills. To skip it, pass --volume-pool off."
     )
 
 

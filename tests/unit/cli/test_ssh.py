@@ -66,6 +66,7 @@ def test_logins_are_shared_only_through_a_private_directory(tmp_path: Path, monk
     [
         (255, "ssh: connect to host node1 port 2222: Connection timed out", "the host is unreachable"),
         (255, "root@node1: Permission denied (publickey).", "rejected the login"),
+        (255, "Received disconnect: 2: Too many authentication failures", "IdentitiesOnly yes"),
         (255, "Host key verification failed.", "Run `ssh -l root -p 2222 node1` once"),
         (255, "REMOTE HOST IDENTIFICATION HAS CHANGED!\nHost key verification failed.", "ssh-keygen -R '[node1]:2222'"),
         (255, "Bad configuration option: x", "Bad configuration option: x. Check that"),
