@@ -10,6 +10,10 @@ from typing import Any, NamedTuple
 from cli.api.node_info import is_development_node
 from cli.provision.remote import RemoteHost
 
+REBUILD_SEPARATOR = (
+    "-python"  # in a directory's name, between the release and the Python version that it was rebuilt for
+)
+
 
 class Port(NamedTuple):
     number: int
@@ -62,6 +66,8 @@ class HostFacts:
     can_use_socket: bool  # the login user is root or in the group shoal
     releases: frozenset[str]  # those that are staged and intact
     current_release: str
+    rebuild_suffix: str = ""  # follows `current_release` in the name of its directory
+    newer_python: str = ""  # the distribution's version, if the current release runs on an older one
     shoald: str  # the executable in the systemd unit
     custom_unit_file: str = ""  # a unit or drop-in that gives shoald flags or another executable
     has_unfinished_upgrade: bool = False
@@ -79,6 +85,10 @@ class HostFacts:
     def installed_release(self) -> str:
         """The name of the current release, or the version that a manual installation last ran."""
         return self.current_release or self.data_version
+
+    @property
+    def current_directory(self) -> str:
+        return self.current_release + self.rebuild_suffix
 
     @property
     def is_in_cluster(self) -> bool:
@@ -123,6 +133,8 @@ def parse_facts(name: str, output: str) -> HostFacts:
     def pairs(key: str) -> list[tuple[str, str]]:
         return [value.partition(" ")[::2] for value in values[key]]
 
+    directory = first("current_release")
+    release = directory.partition(REBUILD_SEPARATOR)[0]
     return HostFacts(
         name=name,
         hostname=first("hostname"),
@@ -146,7 +158,9 @@ def parse_facts(name: str, output: str) -> HostFacts:
         interface_addresses=tuple(pairs("address")),
         can_use_socket="shoal" in first("groups").split(),
         releases=frozenset(values["release"]),
-        current_release=first("current_release"),
+        current_release=release,
+        rebuild_suffix=directory.removeprefix(release),
+        newer_python=first("newer_python"),
         shoald=first("shoald"),
         custom_unit_file=first("custom_unit"),
         has_unfinished_upgrade=bool(first("unfinished_upgrade")),

@@ -30,7 +30,7 @@ from common.protocol import checkup
 from common.text.addresses import bracket_ipv6
 
 if TYPE_CHECKING:
-    from common.responses.doctor import CheckupJson
+    from common.responses.doctor import CheckupJson, DoctorFindingJson
 
 _MAX_OVERLAY_TESTS = 3  # a node that was just promoted may still be reconnecting
 
@@ -91,12 +91,26 @@ class ClusterFormation:
                 self._progress.report(name, f"ready ({'manager' if plan.is_manager else 'worker'})", "green")
         return findings
 
+    def find_unavailable_features(self) -> list[Finding]:
+        """Return a warning for each optional program that the setup could not install, with the feature that needs it."""
+        try:
+            report: CheckupJson = self._manager.post(checkup.CHECKUP_PATH, {})
+        except CliError as error:
+            return [Finding("", f"cannot check for unavailable features: {error.message}: run `shoal doctor`", WARNING)]
+
+        hostnames = {plan.facts.hostname for plan in self._plans.values()}
+        return [
+            Finding(finding["node"], _describe_finding(finding), WARNING)
+            for finding in report["findings"]
+            if finding["topic"] == checkup.PROGRAMS and finding["node"] in hostnames
+        ]
+
     def _overlay_findings(self, report: CheckupJson) -> list[Finding]:
         hostnames = [plan.facts.hostname for plan in self._plans.values()]
         findings = [
             Finding(
                 f["node"],
-                f"{f['text']}: {f['next']}" if f["next"] else f["text"],
+                _describe_finding(f),
                 ERROR if f["level"] == checkup.ERROR else WARNING,
             )
             for f in report["findings"]
@@ -171,6 +185,10 @@ class ClusterFormation:
             report,
         )
         report("joined")
+
+
+def _describe_finding(finding: DoctorFindingJson) -> str:
+    return f"{finding['text']}: {finding['next']}" if finding["next"] else finding["text"]
 
 
 def init_cluster(

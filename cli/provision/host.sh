@@ -1,7 +1,7 @@
 # Defines the operations that the client runs on a host as root. The client sends this file to `sh -s`, followed by one call.
 # It needs only a POSIX shell and the base system, because a bare host may not have Python.
 #
-#   /opt/shoal/releases/NAME   a virtual environment with one release of Shoal
+#   /opt/shoal/releases/NAME   a virtual environment with one release of Shoal; NAME-python3.N if it was rebuilt for a newer Python
 #   /opt/shoal/current         a link to the active release
 #   /opt/shoal/rollback        during an upgrade: copies of the files that select the previous installation
 #   /opt/shoal/backups         on a manager: the backups that the last upgrade took
@@ -90,6 +90,7 @@ shoal_facts() {
     echo "$intact"
     can_start "$intact" || echo "broken=yes"
     [ ! -L "$BASE/current" ] || echo "current_release=$(basename "$(readlink "$BASE/current")")"
+    echo "newer_python=$(find_newer_python)"
     for key in node_id cluster_id role; do
         echo "stored_$key=$(read_json_string "$key" "$DATA/swarm/identity.json")"
     done
@@ -110,7 +111,7 @@ shoal_facts() {
     ! local_shoal network ls --filter scope=swarm --format '{{.Name}}' | grep -qvx ingress || echo "objects=networks"
 }
 
-# Tests that a release has all its files and runs. After a distribution upgrade, the new Python does not find its packages.
+# Tests that a release has all its files and runs. A distribution upgrade may have removed or replaced its Python.
 is_intact() {
     [ -e "$1/.complete" ] && "$1/bin/python" -I -c '
 import csv, glob, os, sysconfig
@@ -263,8 +264,7 @@ restart_daemon() {
 
 # Activates a release in place of an installation that does not work, so there is nothing to revert to.
 replace_release() {
-    systemctl reset-failed shoald.service || true
-    activate "$1"
+    activate "$1" "" --no-wait
     discard_rollback
 }
 
@@ -279,8 +279,7 @@ begin_upgrade() {
         sync --file-system "$BASE"
         mv "$BASE/rollback.new" "$BASE/rollback"
     fi
-    systemctl reset-failed shoald.service || true # systemd refuses to start a unit that has crashed repeatedly
-    activate "$1"
+    activate "$1" "" --no-wait
 }
 
 revert_upgrade() {
@@ -311,8 +310,9 @@ finish_upgrade() {
         case ${release#"$BASE"/} in "$active" | "$previous") continue ;; esac
         echo "$release/" | grep -qsFf - /proc/[0-9]*/cmdline || rm -rf "$release/.complete" "$release"
     done
+    name=${active#releases/}
     for backup in "$BASE"/backups/before-*.backup; do
-        case $backup in */before-"${active#releases/}"-*) ;; *) rm -f "$backup" ;; esac
+        case $backup in */before-"${name%-python3.*}"-*) ;; *) rm -f "$backup" ;; esac
     done
 }
 
@@ -365,6 +365,14 @@ find_python() {
         fi
     done
     return 1
+}
+
+# Prints the version of the distribution's Python if it is newer than that of the active release.
+find_newer_python() {
+    print_minor='import sys; print(sys.version_info.minor)'
+    active_minor=$("$BASE/current/bin/python" -I -S -c "$print_minor") || return 0
+    system_minor=$(/usr/bin/python3 -I -S -c "$print_minor") || return 0
+    [ "$system_minor" -le "$active_minor" ] || echo "3.$system_minor"
 }
 
 # Runs the client that belongs to this host's daemon, regardless of root's contexts.

@@ -59,7 +59,7 @@ def add_requirement(host: RemoteHost, bundle: ReleaseBundle, requirement: str, r
 
 
 def activate_release(host: RemoteHost, name: str, volume_pool: str, report: Report, *, is_development: bool) -> None:
-    """Set the host up with a staged release, and restart shoald. This does not wait for the daemon to respond."""
+    """Set the host up with a staged release, and restart shoald. If it keeps exiting, the error includes the end of its log."""
     flags = ["--dev"] if is_development else []
     host.run_step("activate", name, volume_pool, *flags, report=report)
 

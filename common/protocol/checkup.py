@@ -21,6 +21,7 @@ STOP_IMPACT_PATH = "/shoal/v1/absence"  # on the manager's socket, followed by a
 
 ERROR, WARNING, UNKNOWN, REPAIRED = LEVELS = ("error", "warning", "unknown", "repaired")  # most severe first
 MEMBERSHIP = "membership"  # topic of problems that disconnect a node from its cluster
+PROGRAMS = "programs"  # topic of missing programs, with which `cluster create` ends
 _DAY = 86400.0
 # seconds; same threshold as packaging/monitoring, reduced for short-lived certificates
 _EXPIRY_WARNING_PERIOD = 30 * _DAY

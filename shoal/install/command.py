@@ -7,6 +7,7 @@ import os
 import shlex
 import sys
 from collections.abc import Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -15,7 +16,7 @@ from common.errors import ShoalError
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT, DaemonSettings
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, parse_volume_pool
 from shoal.development import check_can_be_development_node
-from shoal.install import firewall, steps
+from shoal.install import firewall, service, steps
 from shoal.install.development import choose_development_pool, plan_dev_setting
 from shoal.install.single_node_stacks import check_stacks_run_without_dev
 from shoal.install.teardown import plan_teardown
@@ -89,11 +90,14 @@ def _plan_installation(args: argparse.Namespace) -> list[steps.SetupStep]:
     if was_dev and not settings.dev:
         check_stacks_run_without_dev(settings)
     volume_pool = choose_development_pool(args.volume_pool) if settings.dev else args.volume_pool
-    return [
+    plan = [
         *plan_dev_setting(args.dev, is_set=was_dev),
         *firewall.plan_initial_rules(opt_out=args.no_firewall, outbound_only=settings.dev),
         *steps.plan_install(volume_pool),
     ]
+    if steps.SYSTEMD_RUN_DIR.is_dir() and not args.no_wait:
+        plan.append(steps.SetupStep("wait for shoald to respond", partial(service.wait_for_daemon, settings)))
+    return plan
 
 
 def _read_resulting_settings(args: argparse.Namespace) -> DaemonSettings:
@@ -143,6 +147,8 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--delete-data", action="store_true", help="With --teardown, delete all volumes, images and cluster state"
     )
+    # For an upgrade or a repair over SSH, which watches the node itself, within its own timeout.
+    parser.add_argument("--no-wait", action="store_true", help=argparse.SUPPRESS)
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument(
         "--firewall", action="store_true", help="Only add the firewall rules, or with --remove, only remove them"

@@ -5,8 +5,6 @@ from __future__ import annotations
 import sys
 from collections import defaultdict
 
-from cli.api.address import Endpoint
-from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from common.api.parse import convert_json_object
 from common.compose.names import STACK_LABEL
@@ -15,13 +13,14 @@ from common.errors import Conflict
 from common.model import ServiceSpec
 from common.settings import DaemonSettings
 from common.specs.single_node import list_single_node_settings
+from shoal.install.service import connect_to_daemon
 
 _DAEMON_TIMEOUT = 30.0  # seconds
 
 
 def check_stacks_run_without_dev(settings: DaemonSettings) -> None:
     """Raise Conflict, naming the stacks. Without a daemon, only warn: `--no-dev` may be what lets it start again."""
-    client = DaemonClient(Endpoint(f"unix://{settings.socket}", path=str(settings.socket)), timeout=_DAEMON_TIMEOUT)
+    client = connect_to_daemon(settings, _DAEMON_TIMEOUT)
     try:
         services = client.get("/services")
     except CliError as error:

@@ -21,7 +21,7 @@ from common.errors import ShoalError
 from common.host import kernel_limits, requirements
 from common.settings import DEFAULT_GROUP, DaemonSettings
 from common.volume_pool import AUTO, OFF
-from shoal.install import docker_shim
+from shoal.install import docker_shim, interpreter, service
 from shoal.install.config_file import store_setting
 from shoal.install.runtime import RUNC, should_use_runc
 from shoal.install.volume_pool import XFS_TOOLS, VolumePoolPlan, plan_volume_pool
@@ -37,6 +37,7 @@ $nrconf{override_rc}{qr(^shoald\\.service$)} = 0;
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
 APT_LOCK_RETRY_DELAY = 10.0  # seconds
 _APT_LOCK_ATTEMPTS = 60
+_DISABLE_HAPROXY = ("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
 # progress lines of apt-get and dnf
 _PACKAGE_PROGRESS = re.compile(r"(?:\[ *\d+/\d+\])? *(?:Setting up|Installing *:?) +(?P<name>\S*[^\s:])(?: |$)")
 
@@ -54,18 +55,8 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
     if pool and not XFS_TOOLS.is_installed:
         missing.append(XFS_TOOLS)
     if missing:
-        if not (command := requirements.package_install_command(missing)):
-            names = ", ".join(item.name for item in missing)
-            raise ShoalError(
-                f"missing dependencies {names}, and neither apt-get nor dnf is available: install them manually"
-            )
-        if command[0] == "apt-get":
-            yield SetupStep("apt-get update", _update_package_lists)
-        else:
-            command.append("--setopt=strict=0")  # skips unavailable packages: RHEL has restic only in EPEL
-        yield _package_manager_step(*command)
-        if SYSTEMD_RUN_DIR.is_dir() and any(item.name == "haproxy" for item in missing):
-            yield _command_step("systemctl", "disable", "--now", "haproxy.service")  # shoald runs its own HAProxy
+        yield from _package_steps(missing)
+    yield from _distribution_upgrade_steps()
     if not find_configured_runtime() and should_use_runc():
         config_file = find_config_file()
         description = f'add runtime = "runc" to {config_file}, because crun 1.0 or newer is not available'
@@ -86,7 +77,77 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
             yield SetupStep(f"write {UNIT_FILE}", lambda: _write(UNIT_FILE, text))
             yield _command_step("systemctl", "daemon-reload")
         yield _command_step("systemctl", "enable", UNIT_FILE.name)
-        yield _command_step("systemctl", "restart", UNIT_FILE.name)
+        yield SetupStep(f"systemctl restart {service.UNIT}", service.restart_service)
+
+
+def _package_steps(missing: Sequence[requirements.HostRequirement]) -> Iterator[SetupStep]:
+    command = requirements.package_install_command(missing)
+    if not command:
+        names = ", ".join(item.name for item in missing)
+        raise ShoalError(
+            f"missing dependencies {names}, and neither apt-get nor dnf is available: install them manually"
+        )
+
+    if command[0] == "apt-get":
+        yield SetupStep("apt-get update", _update_package_lists)
+        yield _package_manager_step(*command)
+    else:
+        yield from _dnf_steps(missing)
+    if SYSTEMD_RUN_DIR.is_dir() and any(item.name == "haproxy" for item in missing):
+        yield SetupStep(" ".join(_DISABLE_HAPROXY), _disable_packaged_haproxy)
+
+
+def _dnf_steps(missing: Sequence[requirements.HostRequirement]) -> Iterator[SetupStep]:
+    """Yield the steps that install packages. Only optional ones may be unavailable: RHEL has restic only in EPEL."""
+    if essential := [item for item in missing if item.essential]:
+        command = requirements.package_install_command(essential)
+        yield SetupStep(" ".join(command), partial(_install_essential_packages, command))
+    if optional := [item for item in missing if not item.essential]:
+        yield _package_manager_step(*requirements.package_install_command(optional), "--setopt=strict=0")
+
+
+def _install_essential_packages(command: Sequence[str]) -> None:
+    try:
+        _run_package_manager(command)
+    except ShoalError as error:
+        raise ShoalError(
+            f"{error}, and shoald cannot run without these packages: if one was not found, enable a repository that has it"
+        ) from None
+
+
+def _disable_packaged_haproxy() -> None:
+    if shutil.which("haproxy"):  # dnf may have skipped it
+        _command_step(*_DISABLE_HAPROXY).run()
+
+
+def _distribution_upgrade_steps() -> Iterator[SetupStep]:
+    """Yield the steps that let the installation survive a distribution upgrade and `apt autoremove`. Nothing is held back."""
+    if link := interpreter.find_unversioned_link():
+        yield _optional_step(SetupStep(f"link {link} to {link.resolve()}", partial(interpreter.pin_link, link)))
+
+    needed = {interpreter.VERSIONED_PYTHON, *(item.apt for item in requirements.REQUIREMENTS)}
+    if find_configured_runtime() == RUNC.name or should_use_runc():
+        needed.add(RUNC.apt)
+    if packages := sorted(needed & _list_automatic_packages()):
+        yield _optional_step(_package_manager_step("apt-mark", "manual", *packages))
+
+
+def _list_automatic_packages() -> set[str]:
+    """Return the packages that apt removes once no other package depends on them."""
+    if not shutil.which("apt-mark"):
+        return set()
+    output, _ = _spawn(("apt-mark", "showauto"), show_output=False).communicate()
+    return set(output.splitlines())
+
+
+def _optional_step(step: SetupStep) -> SetupStep:
+    def run() -> None:
+        try:
+            step.run()
+        except (ShoalError, OSError) as error:
+            sys.stdout.write(f"  skipped: {error}\n")
+
+    return SetupStep(step.description, run)
 
 
 def list_missing_requirements() -> list[requirements.HostRequirement]:

@@ -3,6 +3,7 @@
 import re
 import shutil
 import subprocess
+import sysconfig
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -123,6 +124,21 @@ def test_three_managers_of_the_previous_release_upgrade_under_load_without_a_fai
         assert call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption") == encryption
 
 
+def test_upgrade_moves_a_server_of_0_6_0_to_the_versioned_python() -> None:
+    with bare_servers(1) as servers:
+        [host] = servers.hosts
+        create = [*write_previous_client(servers.laptop, "8e72853b"), "cluster", "create", servers.address(host)]
+        subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
+
+        def read_interpreter() -> str:
+            return host.run("readlink", f"{running_installation(host)}/bin/python3").strip()
+
+        assert read_interpreter() == "/usr/bin/python3"
+        with undisturbed_service(servers):
+            assert run_upgrade(servers.laptop.shoal_command())[0] == 0
+        assert read_interpreter() == f"/usr/bin/python{sysconfig.get_python_version()}"
+
+
 def test_upgrade_with_a_reverted_node_fails_no_request() -> None:
     with bare_servers(3) as servers:
         old_client = write_previous_client(servers.laptop)
@@ -162,6 +178,21 @@ def test_downgrade_one_release_at_a_time_fails_no_request() -> None:
                 assert code == 0
 
         assert "shoal.0.3.0" in host.docker("node", "ls")
+
+
+def test_create_shows_the_error_of_a_crashing_daemon_and_can_be_repeated() -> None:
+    with bare_servers(1) as servers:
+        [host] = servers.hosts
+        create = ("cluster", "create", servers.address(host))
+        broken = write_newer_client(servers.laptop, broken_on=host.name)
+        result = subprocess.run(
+            [*broken, *create], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        )
+        assert result.returncode == 1
+        assert "the daemon exits as it starts" in result.stderr
+        assert "this release is broken" in result.stderr
+
+        assert "The cluster is ready" in servers.laptop.shoal(*create)
 
 
 def test_lease_of_a_killed_client_expires() -> None:

@@ -155,6 +155,7 @@ def create(
         saved_context.save_and_use_context(name, urls)
         findings = formation.verify_network()
     findings += find_missing_pools(survey.hosts, survey.plans, survey.volume_pool)
+    findings += formation.find_unavailable_features()
     print_warnings(finding for finding in findings if finding.severity == WARNING)
     raise_errors(
         findings, f'The cluster exists as context "{name}", but its overlay network does not work. {RESUME_HINT}'
@@ -202,6 +203,7 @@ def add(
         saved_context.update_active_context(session.connection_options, add=urls)
         findings = formation.verify_network()
     findings += find_missing_pools(survey.hosts, survey.plans, survey.volume_pool)
+    findings += formation.find_unavailable_features()
     print_warnings(finding for finding in findings if finding.severity == WARNING)
     raise_errors(findings, f"The hosts have joined, but the overlay network does not work. {RESUME_HINT}")
     print("\nThe nodes are ready. To move running tasks to them, use `shoal node rebalance`.")

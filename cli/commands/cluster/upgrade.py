@@ -104,6 +104,6 @@ def upgrade(
 def _show_plan(survey: UpgradeSurvey) -> None:
     rows = [("HOST", "HOSTNAME", "ROLE", "INSTALLED", "CHANGES")]
     for planned in survey.upgrades:
-        change = "resume" if planned.facts.has_unfinished_upgrade else "upgrade" if planned.is_needed else "none"
+        change = planned.describe_change()
         rows.append((planned.facts.name, planned.node.hostname, planned.node.role, planned.installed_release, change))
     show_plan(rows, survey.warnings)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from cli.provision.checks import check_system
-from cli.provision.facts import HostFacts
+from cli.provision.facts import REBUILD_SEPARATOR, HostFacts
 from cli.provision.findings import WARNING, Finding
 from cli.provision.nodes import ClusterNode
 from cli.provision.versions import check_downgrade, check_version_gap
@@ -23,14 +23,30 @@ class NodeUpgrade:
     release: str
 
     @property
+    def directory(self) -> str:
+        """The name under which the release is installed. It is rebuilt for a newer Python next to itself, so that it can be reverted."""
+        if self.facts.current_release != self.release:
+            return self.release
+        if self.facts.newer_python:
+            return f"{self.release}{REBUILD_SEPARATOR}{self.facts.newer_python}"
+        return self.facts.current_directory
+
+    def describe_change(self) -> str:
+        if self.facts.has_unfinished_upgrade:
+            return "resume"
+        if self.facts.current_release == self.release and self.facts.newer_python:
+            return f"reinstall for Python {self.facts.newer_python}"
+        return "upgrade" if self.is_needed else "none"
+
+    @property
     def is_needed(self) -> bool:
         """Whether the node must be restarted. The unit names another release if someone has run that release's setup since."""
-        runs_release = self.facts.current_release == self.release and f"/{self.release}/" in self.facts.shoald
+        runs_release = self.facts.current_directory == self.directory and f"/{self.directory}/" in self.facts.shoald
         return not runs_release or self.facts.has_unfinished_upgrade
 
     @property
     def installed_release(self) -> str:
-        is_managed = self.facts.current_release and f"/{self.facts.current_release}/" in self.facts.shoald
+        is_managed = self.facts.current_release and f"/{self.facts.current_directory}/" in self.facts.shoald
         return self.facts.current_release if is_managed else f"{self.node.version or 'unknown'} (manual)"
 
 

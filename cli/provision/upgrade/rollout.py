@@ -78,8 +78,11 @@ class UpgradeRollout:
             self._take_backup()
             self._restart_nodes()
 
+    def _bundle_for(self, upgrade: NodeUpgrade) -> ReleaseBundle:
+        return self._bundle._replace(name=upgrade.directory)
+
     def _stage(self, upgrade: NodeUpgrade, report: Report) -> None:
-        self._hosts[upgrade.facts.name].stage(self._bundle, report)
+        self._hosts[upgrade.facts.name].stage(self._bundle_for(upgrade), report)
         report(_STAGED)
 
     def _install_dns_packages(self) -> None:
@@ -92,7 +95,7 @@ class UpgradeRollout:
     def _install_requirement(self, requirement: str, upgrade: NodeUpgrade, report: Report) -> None:
         host = self._hosts[upgrade.facts.name]
         try:
-            host.add_requirement(self._bundle, requirement, report)
+            host.add_requirement(self._bundle_for(upgrade), requirement, report)
         except CliError as error:  # certificates stay valid for now, so the upgrade continues
             self.warnings.append(
                 f"{host.name} cannot use DNS-01 challenges, because {requirement} was not installed: {error.message}\n"
@@ -122,7 +125,7 @@ class UpgradeRollout:
         if problem := self._wait_until_resolved(partial(self._find_restart_obstacle, upgrade), report):
             raise CliError(f"not upgraded: {problem}")
         try:
-            host.switch_release(upgrade.release, report)
+            host.switch_release(upgrade.directory, report)
             problem = self._wait_until_healthy(upgrade, report)
         except CliError as error:
             problem = error.message

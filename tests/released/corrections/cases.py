@@ -34,4 +34,5 @@ CORRECTIONS: dict[str, Correction] = {
     "stale-import": Correction("Build cache", wrong="old", right="new"),
     "excluded-file": Correction("BuildKit's results", wrong="code password", right="code"),
     "preview-commit": Correction("Commit of a preview", wrong="rolled back", right="serving"),
+    "setup-with-failing-daemon": Correction("Failed setup", wrong="0 Shoal is running", right="1 the daemon exits"),
 }

@@ -13,7 +13,7 @@ from common.host import kernel_limits, requirements
 from common.host.firewall import config as firewall_config
 from common.identity import NodeIdentity, NodeIdentityFile
 from common.settings import DaemonSettings
-from shoal.install import command, docker_shim, steps, volume_pool
+from shoal.install import command, docker_shim, interpreter, service, steps, volume_pool
 from worker.runtime import init
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
@@ -46,6 +46,8 @@ class FakeMachine:
         monkeypatch.setattr(steps, "SYSTEMD_RUN_DIR", folder)
         monkeypatch.setattr(steps, "_has_group", lambda: "groupadd --system shoal" in self.calls)
         monkeypatch.setattr("os.geteuid", lambda: 0)
+        monkeypatch.setattr("sys.prefix", sys.base_prefix)  # the setup must not change the tests' environment
+        monkeypatch.setattr(service, "_is_responding", lambda _: True)
         programs = [each for each in requirements.REQUIREMENTS if ".so" not in each.name]  # libraries have no stubs
         monkeypatch.setattr(requirements, "REQUIREMENTS", programs)
 
@@ -84,10 +86,12 @@ def test_setup_installs_the_service_and_remove_uninstalls_it(machine: FakeMachin
     )
     assert command.main(["--yes"]) == 0
     assert machine.calls == [
-        "dnf install --assumeyes conmon crun git-core --setopt=strict=0",
+        "dnf install --assumeyes conmon crun",
+        "dnf install --assumeyes git-core --setopt=strict=0",
         "groupadd --system shoal",
         "systemctl daemon-reload",
         "systemctl enable shoald.service",
+        "systemctl reset-failed shoald.service",
         "systemctl restart shoald.service",
     ]
     assert f'ExecStart="{steps.shoald_path()}"\n' in machine.unit.read_text()
@@ -367,6 +371,66 @@ def test_setup_continues_without_a_package_that_dnf_lacks(
     (warning,) = (line for line in capsys.readouterr().out.splitlines() if line.startswith("Warning: restic"))
     assert "EPEL" in warning
     assert machine.calls[-1] == "systemctl restart shoald.service"
+
+
+def test_setup_stops_if_dnf_lacks_an_essential_package(
+    machine: FakeMachine, capsys: pytest.CaptureFixture[str]
+) -> None:
+    machine.add_commands("dnf", script='case "$*" in *strict=0*) ;; *) echo "No match: conmon"; exit 1;; esac')
+    assert command.main(["--yes"]) == 1
+    assert "No match: conmon" in capsys.readouterr().err
+    assert machine.calls == ["dnf install --assumeyes conmon crun"]
+
+
+def test_service_of_a_skipped_haproxy_is_not_disabled(machine: FakeMachine) -> None:
+    machine.add_commands("conmon", "crun", "dnf")
+    (machine.bin_dir / "haproxy").unlink()
+    assert command.main(["--yes"]) == 0
+    assert "systemctl disable --now haproxy.service" not in machine.calls
+
+
+@pytest.mark.parametrize("systemctl", ['[ "$1" != restart ]', '[ "$1" != show ] || echo 2'])
+def test_setup_fails_with_the_error_of_a_daemon_that_does_not_start(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], systemctl: str
+) -> None:
+    monkeypatch.setattr(service, "_is_responding", lambda _: False)
+    machine.add_commands("conmon", "crun", "git")
+    machine.add_commands("systemctl", script=systemctl)
+    machine.add_commands("journalctl", script="echo the cause; echo the cause")
+    assert command.main(["--yes"]) == 1
+    assert capsys.readouterr().err.endswith("ends with:\n  the cause\n")
+
+
+def test_slow_daemon_only_causes_a_warning(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(service, "_is_responding", lambda _: False)
+    monkeypatch.setattr(service, "START_TIMEOUT", 0)
+    machine.add_commands("conmon", "crun", "git")
+    assert command.main(["--yes"]) == 0
+    assert "Warning: shoald does not respond" in capsys.readouterr().out
+
+
+def test_setup_links_the_versioned_python_and_marks_its_packages(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    versioned = interpreter.VERSIONED_PYTHON
+    machine.add_commands("conmon", "crun", "git", versioned)
+    machine.add_commands("apt-mark", script=f"printf '%s\\n' conmon unrelated {versioned}")
+    default = machine.bin_dir / "python3"
+    default.symlink_to(versioned)
+    python = tmp_path / "venv/bin/python"
+    python.parent.mkdir(parents=True)
+    python.symlink_to("python3")
+    python.with_name("python3").symlink_to(default)
+    monkeypatch.setattr("sys.prefix", str(tmp_path / "venv"))
+    monkeypatch.setattr("sys.executable", str(python))
+
+    assert command.main(["--yes"]) == 0
+    assert f"apt-mark manual conmon {versioned}" in machine.calls
+    assert interpreter.find_unversioned_link() is None
+    default.unlink()
+    assert python.resolve() == machine.bin_dir / versioned
 
 
 def test_portable_python_is_rejected_by_setup_and_daemon(

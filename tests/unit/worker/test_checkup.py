@@ -4,6 +4,7 @@ import errno
 import mmap
 import os
 import socket
+import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from threading import Event
@@ -207,6 +208,28 @@ def test_replaced_library_is_reported_with_the_restart_command(tmp_path: Path) -
     assert (daemon.text.split()[0], proxy.text.split()[0]) == ("shoald", "HAProxy")
     assert "libssl.so.3, " in proxy.text
     assert "systemctl restart shoald" in proxy.next
+
+
+def test_python_finding_follows_a_distribution_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    context = NodeCheckContext(DaemonSettings(), NODE_IDENTITY)
+    old = tmp_path / f"python3.{sys.version_info.minor}"
+    new = tmp_path / "python3.99"
+    old.touch()
+    new.touch()
+    monkeypatch.setattr(checks, "list_replaced_code", lambda _: ["libc.so.6"])
+
+    for own, system, levels in (
+        (old, old, []),
+        (old, tmp_path / "python3.9", []),
+        (old, new, [WARNING]),
+        (new, new, [ERROR]),
+        (tmp_path / "removed", new, [ERROR]),
+    ):
+        monkeypatch.setattr("sys.executable", str(own))
+        monkeypatch.setattr("worker.host.interpreter.SYSTEM_PYTHON", system)
+        assert [finding.level for finding in checks.check_python(context)] == levels
+        advises_restart = any(checks.check_libraries(context))
+        assert advises_restart == (ERROR not in levels)
 
 
 def test_every_check_runs_on_this_host(tmp_path: Path) -> None:

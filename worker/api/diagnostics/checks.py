@@ -8,6 +8,7 @@ from __future__ import annotations
 import ctypes
 import os
 import platform
+import sysconfig
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
@@ -18,10 +19,18 @@ from common.fs import inotify
 from common.host import kernel_limits, requirements
 from common.identity import NodeIdentity
 from common.identity.certificate import Certificate
-from common.protocol.checkup import ERROR, MEMBERSHIP, REPAIRED, WARNING, DoctorFinding, certificate_expiry_findings
+from common.protocol.checkup import (
+    ERROR,
+    MEMBERSHIP,
+    PROGRAMS,
+    REPAIRED,
+    WARNING,
+    DoctorFinding,
+    certificate_expiry_findings,
+)
 from common.settings import DaemonSettings
 from worker.api.diagnostics import connectivity
-from worker.host import host
+from worker.host import host, interpreter
 from worker.host.replaced_code import list_replaced_code
 from worker.membership.node_certificates import collect_node_certificates, load_server_certificate
 from worker.network.kernel import links
@@ -128,11 +137,26 @@ def check_programs(context: NodeCheckContext) -> Iterator[DoctorFinding]:
         remedy = "install it with `shoald setup --yes`"
         if requirement.rhel_repository:  # the setup enables no repository
             remedy = requirements.describe_installation([requirement])
-        yield DoctorFinding(level=level, topic="programs", text=text, next=remedy)
+        yield DoctorFinding(level=level, topic=PROGRAMS, text=text, next=remedy)
+
+
+def check_python(_: NodeCheckContext) -> Iterator[DoctorFinding]:
+    running = f"Python {sysconfig.get_python_version()}"
+    step = "reinstall Shoal with `shoal cluster upgrade`, or as you installed it manually; containers keep running"
+    if interpreter.is_interpreter_lost():
+        text = f"shoald cannot start again, because its {running} was removed or replaced"
+        yield DoctorFinding(level=ERROR, topic="python", text=text, next=f"before any restart or reboot, {step}")
+    elif newer := interpreter.find_newer_system_python():
+        text = (
+            f"shoald runs on {running}, which may get no more security updates: the distribution has moved to {newer}"
+        )
+        yield DoctorFinding(level=WARNING, topic="python", text=text, next=step)
 
 
 def check_libraries(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     """Warn if an upgrade has not taken effect. The setup exempts shoald from needrestart, so nothing else restarts it."""
+    if interpreter.is_interpreter_lost():  # a restart would fail, as `check_python` reports
+        return
     for program, pid in (("shoald", os.getpid()), ("HAProxy", context.proxy_pid)):
         try:
             names = list_replaced_code(pid)
@@ -288,6 +312,7 @@ CHECKS: tuple[Check, ...] = (
         check_clock,
         check_certificates,
         check_programs,
+        check_python,
         check_libraries,
         check_cgroups,
         check_kernel,

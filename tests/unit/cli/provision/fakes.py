@@ -63,6 +63,7 @@ class FakeWorld:
         self.change_limit = float("inf")  # the connection is lost during this change, which still takes effect
         self.node_change_errors: list[ApiError] = []  # each fails one request, which still takes effect
         self.overlay_findings: list[dict[str, str]] = []
+        self.doctor_findings: list[dict[str, str]] = []
         self.store = {"store": "raft"}
         self.node_data: list[str] = []
         self.volume_states: list[dict[str, str]] = []  # one for each request
@@ -199,7 +200,8 @@ class FakeHost:
         world = self._world
         world.check_connection()
         if path.endswith("/checkup"):
-            return {"nodes": [*world.roles()], "findings": world.overlay_findings}
+            findings = world.overlay_findings if "DataPathNodes" in body else world.doctor_findings
+            return {"nodes": [*world.roles()], "findings": findings}
         if path.endswith("/update"):
             node = world.nodes[path.split("/")[2]]
             status = self._manager_status() if body["Role"] == "manager" else None

@@ -54,6 +54,22 @@ def test_create_makes_three_managers_and_selects_their_context(world: FakeWorld,
     assert JOIN_TOKEN not in output
 
 
+def test_create_and_add_end_with_what_their_hosts_lack(world: FakeWorld, cluster: Cluster) -> None:
+    world.doctor_findings = [
+        {"node": "node1", "topic": "programs", "text": "no backups", "next": "enable EPEL"},
+        {"node": "node2", "topic": "programs", "text": "no init", "next": "enable CRB"},
+        {"node": "node1", "topic": "managers", "text": "unrelated", "next": ""},
+    ]
+    code, output = cluster("create", NODE1)
+    assert code == 0
+    assert "node1: no backups: enable EPEL" in output
+    assert "unrelated" not in output
+
+    _, output = cluster("add", NODE2)
+    assert "node2: no init" in output
+    assert "no backups" not in output
+
+
 def test_repeated_create_changes_nothing(world: FakeWorld, cluster: Cluster) -> None:
     cluster(*CREATE)
     world.changes.clear()

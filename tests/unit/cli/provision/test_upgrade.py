@@ -11,13 +11,13 @@ import pytest
 
 from cli.api.errors import CliError, ConnectError
 from cli.provision.bundle import ReleaseBundle
-from cli.provision.facts import DaemonFacts, HostFacts
+from cli.provision.facts import DaemonFacts, HostFacts, parse_facts
 from cli.provision.findings import ERROR
 from cli.provision.nodes import ClusterNode, parse_shoal_version
 from cli.provision.progress import HostProgress
 from cli.provision.upgrade import lease, rollout
 from cli.provision.upgrade.cluster import UpgradingCluster
-from cli.provision.upgrade.plan import find_quorum_problem, plan_upgrades
+from cli.provision.upgrade.plan import NodeUpgrade, find_quorum_problem, plan_upgrades
 from cli.provision.upgrade.survey import UpgradeSurvey
 from common.upgrade_lease import LEASE_LABEL
 from tests.unit.cli.provision.fakes import debian_host
@@ -314,3 +314,25 @@ def test_managers_get_the_dns_providers_packages_before_any_restart(monkeypatch:
     assert sorted(cluster.changes[:3]) == ["backup", "dns-lexicon[route53] 1", "dns-lexicon[route53] 2"]
     assert warning.startswith("admin@node3 cannot use DNS-01 challenges")
     assert cluster.releases() == [NEW] * 4
+
+
+@pytest.mark.parametrize(
+    ("installed", "newer_python", "directory", "change"),
+    [
+        (NEW, "", NEW, "none"),
+        (NEW, "3.13", f"{NEW}-python3.13", "reinstall for Python 3.13"),
+        (f"{NEW}-python3.13", "", f"{NEW}-python3.13", "none"),
+        (f"{NEW}-python3.13", "3.15", f"{NEW}-python3.15", "reinstall for Python 3.15"),
+        (f"{OLD}-python3.13", "3.15", NEW, "upgrade"),
+    ],
+)
+def test_release_is_rebuilt_once_for_a_newer_python(
+    installed: str, newer_python: str, directory: str, change: str
+) -> None:
+    output = (
+        f"current_release={installed}\nshoald=/opt/shoal/releases/{installed}/bin/shoald\nnewer_python={newer_python}"
+    )
+    upgrade = NodeUpgrade(parse_facts("node1", output), cluster_nodes(1)[0], NEW)
+    assert (upgrade.directory, upgrade.describe_change()) == (directory, change)
+    assert upgrade.is_needed == (change != "none")
+    assert upgrade.installed_release in (OLD, NEW)
