@@ -22,30 +22,44 @@ _WHEELS = "opt/wheels"
 # tests/release/wheel covers the dashboard, which takes most of a build's time.
 BUILD_WHEEL = ("env", "SHOAL_SKIP_DASHBOARD=1", str(REPO / ".venv/bin/pip"), "wheel", "--quiet", "--no-deps")
 
-# PID 1 of the machine. It mounts a temporary writable overlay on the root file system.
-_INIT_SCRIPT = """
-set -e
-mount --make-rprivate /
+# These two prepare the machine's root from the root file system $1, and change into it.
+_PERSISTENT_ROOT_SCRIPT = """
+mount --bind "$1" "$1"
+cd "$1"
+"""
+_TEMPORARY_ROOT_SCRIPT = """
 mount -t tmpfs tmpfs "$1/mnt"
 mkdir "$1/mnt/upper" "$1/mnt/work" "$1/mnt/root"
 mount -t overlay overlay -o "lowerdir=$1,upperdir=$1/mnt/upper,workdir=$1/mnt/work" "$1/mnt/root"
 cd "$1/mnt/root"
+mkdir -p var/lib/shoal
+mount -t tmpfs tmpfs var/lib/shoal
+"""
+# PID 1 of the machine.
+_INIT_SCRIPT = """
 mount -t proc proc proc
 mount --rbind /sys sys
 mount --rbind /dev dev
 mount -t tmpfs tmpfs run
-mkdir -p var/lib/shoal
-mount -t tmpfs tmpfs var/lib/shoal
 pivot_root . mnt
 umount -l /mnt
 echo ready
-exec sleep infinity
+sleep infinity &
+wait # unlike sleep, the shell reaps orphans
 """
 
 
 def ensure_rootfs(suite: str) -> Path:
     """Return the release's root file system with Shoal installed and set up. Building it takes a few minutes if it is not cached."""
-    root = CACHE / suite
+    return _ensure_cached(CACHE / suite, suite, has_shoal=True)
+
+
+def ensure_base_rootfs(suite: str) -> Path:
+    """Return the release's root file system without Shoal."""
+    return _ensure_cached(CACHE / f"{suite}-base", suite, has_shoal=False)
+
+
+def _ensure_cached(root: Path, suite: str, *, has_shoal: bool) -> Path:
     if root.exists():
         return root
     new = CACHE / f"new-{os.getpid()}"
@@ -53,8 +67,9 @@ def ensure_rootfs(suite: str) -> Path:
         mirror = run(str(REPO / "packaging/mirror")).strip()
         new.mkdir(parents=True)
         run("debootstrap", "--variant=minbase", f"--include={_PACKAGES}", suite, str(new), mirror, timeout=1800)
-        run("chroot", str(new), "python3", "-m", "venv", "/opt/shoal", timeout=300)
-        install(new)
+        if has_shoal:
+            run("chroot", str(new), "python3", "-m", "venv", "/opt/shoal", timeout=300)
+            install(new)
         new.rename(root)
     finally:
         shutil.rmtree(new, ignore_errors=True)
@@ -130,10 +145,12 @@ class Machine:
 
 
 @contextmanager
-def machine(root: Path, host: Host) -> Iterator[Machine]:
+def machine(root: Path, host: Host, *, keeps_changes: bool = False) -> Iterator[Machine]:
     """Start a machine in the network namespace of `host`. All its processes are killed on exit."""
     command = ["nsenter", f"--net={host.inside}", "--", "unshare", "--mount", "--pid", "--fork", "--kill-child"]
-    holder = subprocess.Popen([*command, "sh", "-c", _INIT_SCRIPT, "sh", str(root)], stdout=subprocess.PIPE)
+    command.append("--propagation=private")
+    script = (_PERSISTENT_ROOT_SCRIPT if keeps_changes else _TEMPORARY_ROOT_SCRIPT) + _INIT_SCRIPT
+    holder = subprocess.Popen([*command, "sh", "-ec", script, "sh", str(root)], stdout=subprocess.PIPE)
     try:
         assert holder.stdout is not None
         assert holder.stdout.readline() == b"ready\n"
@@ -142,3 +159,8 @@ def machine(root: Path, host: Host) -> Iterator[Machine]:
     finally:
         holder.kill()
         holder.communicate()
+
+
+def remove_cgroup(name: str) -> None:
+    for directory in Path("/sys/fs/cgroup").glob(f"**{name}"):
+        run("find", str(directory), "-depth", "-type", "d", "-exec", "rmdir", "{}", ";")

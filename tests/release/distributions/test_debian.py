@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.machine import run
 from tests.harness.netns import Host, host, in_namespace
 from tests.harness.wait import until
 from tests.release.distributions import debian
@@ -46,8 +45,7 @@ def debian_machine(root: Path, network_host: Host) -> Iterator[Machine]:
         machine.run("sh", "-c", f"shoal stack rm st; shoal service rm web; {remove_containers}")
         machine.run("pkill", "--exact", "shoald")
         shoald.wait(30)
-        for directory in Path("/sys/fs/cgroup").glob(f"**{CGROUP}"):
-            run("find", str(directory), "-depth", "-type", "d", "-exec", "rmdir", "{}", ";")
+        debian.remove_cgroup(CGROUP)
 
 
 def test_setup_reports_nothing_missing(debian_machine: Machine) -> None:
