@@ -51,14 +51,51 @@ jobs:
 
   # Uses the runner's own systemd, kernel and packages, and the official images.
   install:
-    name: install and deploy the tutorial
-    runs-on: ubuntu-24.04
+    name: install and deploy the tutorial (${{ matrix.runner }})
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-22.04, ubuntu-24.04, ubuntu-24.04-arm]
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: sudo packaging/check-installation .
+      - uses: actions/setup-python@v5 # only for the client: it is not on the PATH of an SSH login
+        with:
+          python-version: "3.12"
+      - name: Let the runner log in to itself
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes openssh-server
+          sudo systemctl start ssh
+          chmod go-w ~
+          install -d -m 700 ~/.ssh
+          ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519
+          install -m 600 ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys
+          ssh -o StrictHostKeyChecking=accept-new 127.0.0.1 true
+      - run: packaging/check-installation . "$USER@127.0.0.1"
+
+  # These runners have no Linux server to deploy to.
+  client:
+    name: client (${{ matrix.runner }}, Python ${{ matrix.python }})
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-latest, windows-latest]
+        python: ["3.11", "3.14"]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - run: python -m pip install .
+      - run: python packaging/check-client
 
   # The build runs third-party code, so it has no permission to write.
   wheel:
@@ -80,7 +117,7 @@ jobs:
           path: dist/*.whl
 
   release:
-    needs: [test, install, wheel]
+    needs: [test, install, client, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     permissions:

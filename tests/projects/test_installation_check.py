@@ -1,31 +1,32 @@
-"""Runs the script of the workflow's `install` job on a bare lab host, with local stand-ins for the official images."""
+"""Runs the scripts of the workflow's jobs `install` and `client`, with a bare lab host and local stand-ins for the official images."""
 
 import io
-import shutil
+from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
 
 from cli.provision.bundle import build_bundle
 from examples.lab.host import REPO
-from tests.harness.servers import bare_servers
-from tests.projects.gallery import EXAMPLE, serve_images
+from tests.harness.machine import run
+from tests.harness.servers import bare_servers, dependency_wheels
+from tests.projects.gallery import serve_images
 
 pytestmark = pytest.mark.slow
 
 
-def test_script_installs_shoal_and_deploys_the_tutorial() -> None:
+def test_script_installs_shoal_and_deploys_the_tutorial(tmp_path: Path) -> None:
     with bare_servers(1) as servers:
         serve_images(servers)
         [host] = servers.hosts
-        checkout = host.root / "tmp/checkout"
-        shutil.copytree(REPO / "packaging", checkout / "packaging")
-        shutil.copytree(EXAMPLE, checkout / "examples/django")
         with ZipFile(io.BytesIO(build_bundle("").data)) as bundle:
-            bundle.extractall(checkout)
+            wheel = bundle.extract(bundle.namelist()[0], servers.laptop.directory)
 
-        command = "cd /tmp/checkout && packaging/check-installation shoal-*.whl"
-        output = host.run(
-            "env", "--ignore-environment", "HOME=/root", "PATH=/usr/bin", "sh", "-c", command, timeout=900
-        )
+        environment = ["PYTHONPATH=", f"TMPDIR={tmp_path}", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS={dependency_wheels()}"]
+        script = [str(REPO / "packaging/check-installation"), wheel, servers.address(host, "admin")]
+        output = run(*servers.laptop.command(*environment, *script), stdin="", timeout=900)
         assert "The gallery kept its photo" in output
+
+
+def test_client_script_passes_on_linux() -> None:
+    assert "The client works" in run(str(REPO / "packaging/check-client"), timeout=600)

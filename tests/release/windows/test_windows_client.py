@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from examples.lab.host import REPO
 from tests.harness.images import BUSYBOX
 from tests.harness.servers import Servers, bare_servers
 from tests.release.windows.wine import WindowsLaptop
@@ -88,3 +89,7 @@ def test_user_connects_over_tcp(windows: WindowsLaptop) -> None:
     windows.shoal("user", "create", "viewer", "--role", "view")
     windows.shoal("context", "import", "viewer", "viewer.dockercontext")
     assert b"shop_web" in windows.shoal("--context", "viewer", "service", "ls")
+
+
+def test_script_of_the_workflow_passes(windows: WindowsLaptop) -> None:
+    assert b"The client works on win32" in windows.run_python(REPO / "packaging/check-client")

@@ -7,18 +7,23 @@ import threading
 
 
 def main() -> None:
-    pairs, (host, *command) = getopt.getopt(sys.argv[1:], "GTo:l:")
+    pairs, (host, *command) = getopt.getopt(sys.argv[1:], "GTo:l:p:")
     options = dict(pairs)
     assert not any(value.startswith("Control") for _, value in pairs), "Windows' ssh cannot share connections"
+    port = int(options.get("-p", 22))
     if "-G" in options:
-        sys.stdout.write(f"user {options['-l']}\nhostname {host}\nport 22\n")
+        sys.stdout.write(f"user {options['-l']}\nhostname {host}\nport {port}\n")
         return
 
     import paramiko
 
-    transport = paramiko.Transport((host, 22))
+    transport = paramiko.Transport((host, port))
     host_key = paramiko.Ed25519Key(filename=os.environ["LAB_HOST_KEY"])
-    transport.connect(host_key, options["-l"], pkey=paramiko.Ed25519Key(filename=os.environ["LAB_KEY"]))
+    try:
+        transport.connect(host_key, options["-l"], pkey=paramiko.Ed25519Key(filename=os.environ["LAB_KEY"]))
+    except (paramiko.SSHException, EOFError) as error:
+        sys.stderr.write(f"{error}\n")
+        sys.exit(255)
     channel = transport.open_session()
     channel.exec_command(" ".join(command))
 

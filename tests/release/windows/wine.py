@@ -70,6 +70,9 @@ class WindowsLaptop:
         """Run shoal.exe, which must succeed, and return its standard output."""
         return self._run(["wine", "shoal.exe", *arguments], stdin)
 
+    def run_python(self, script: Path) -> bytes:
+        return self._run(["wine", str(_PYTHON_DIR / "python.exe"), windows_path(script)])
+
     def _on_laptop(self, command: list[str]) -> list[str]:
         settings = [f"{name}={value}" for name, value in self._environment.items()]
         # Wine looks its processes up in /proc, which must therefore match the lab's PID namespace.
