@@ -62,7 +62,7 @@ def run_upgrade(client: Sequence[str], *arguments: str, kill_at: str = "") -> tu
 
 def build_previous_wheel(directory: Path) -> Path:
     source = directory / "source"
-    _extract_release(PREVIOUS_RELEASE, source)
+    extract_release(PREVIOUS_RELEASE, source)
     pip = ["env", "--unset=SSL_CERT_FILE", "SHOAL_SKIP_DASHBOARD=1", sys.executable, "-m", "pip"]
     run(*pip, "wheel", "--quiet", "--no-deps", "--wheel-dir", str(directory), str(source), timeout=600)
     return next(directory.glob("shoal-*.whl"))
@@ -71,11 +71,11 @@ def build_previous_wheel(directory: Path) -> Path:
 def write_previous_client(laptop: Laptop, commit: str = PREVIOUS_RELEASE) -> list[str]:
     """Return the command that runs the client of a release."""
     source = laptop.directory.with_name(f"client-{commit}")
-    _extract_release(commit, source)
+    extract_release(commit, source)
     return laptop.command(f"PYTHONPATH={source}", sys.executable, "-m", "shoal")
 
 
-def _extract_release(commit: str, source: Path) -> None:
+def extract_release(commit: str, source: Path) -> None:
     source.mkdir()
     git = ["git", "-c", f"safe.directory={REPO}", "-C", str(REPO)]
     paths = [*_PACKAGES, "packaging", "pyproject.toml", "README.md", "LICENSE"]

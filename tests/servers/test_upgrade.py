@@ -3,7 +3,6 @@
 import re
 import shutil
 import subprocess
-import sysconfig
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -122,21 +121,6 @@ def test_three_managers_of_the_previous_release_upgrade_under_load_without_a_fai
         [current] = {running_installation(host) for host in servers.hosts}
         assert current != previous
         assert call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption") == encryption
-
-
-def test_upgrade_moves_a_server_of_0_6_0_to_the_versioned_python() -> None:
-    with bare_servers(1) as servers:
-        [host] = servers.hosts
-        create = [*write_previous_client(servers.laptop, "8e72853b"), "cluster", "create", servers.address(host)]
-        subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
-
-        def read_interpreter() -> str:
-            return host.run("readlink", f"{running_installation(host)}/bin/python3").strip()
-
-        assert read_interpreter() == "/usr/bin/python3"
-        with undisturbed_service(servers):
-            assert run_upgrade(servers.laptop.shoal_command())[0] == 0
-        assert read_interpreter() == f"/usr/bin/python{sysconfig.get_python_version()}"
 
 
 def test_upgrade_with_a_reverted_node_fails_no_request() -> None:

@@ -15,10 +15,11 @@ from tests.harness.images import busybox_archive
 from tests.harness.machine import run
 from tests.harness.netns import Host, host
 from tests.harness.servers import dependency_wheels
+from tests.harness.upgrades import extract_release
 from tests.harness.wait import until
 from tests.release.distributions import debian
 
-CGROUP = "/shoal-distribution-upgrade"
+CGROUP = f"/shoal-distribution-upgrade-{os.getpid()}"
 SERVE = ("sh", "-c", "mkdir -p /www; echo ok >/www/index.html; exec httpd -f -p 80 -h /www")
 RUNTIME_PACKAGES = " ".join(requirement.apt for requirement in REQUIREMENTS)
 # The server has no route to a mirror, so everything is downloaded first. Shoal's packages look like leftover dependencies.
@@ -28,15 +29,17 @@ echo 'APT::Install-Recommends "false"; APT::AutoRemove::SuggestsImportant "false
 apt-get update
 apt-get install --yes iproute2 openssh-server {RUNTIME_PACKAGES}
 apt-mark auto {RUNTIME_PACKAGES} $(apt-mark showmanual | grep -E '^lib|^python3\.') # debootstrap marks everything as manual
-sed -i s/bookworm/trixie/ /etc/apt/sources.list
-apt-get update
-apt-get full-upgrade --yes --download-only
 
 printf '[global]\nno-index = yes\nfind-links = /wheels\ncompile = no\n' >/etc/pip.conf
 mkdir -p /etc/shoal /root/.ssh
 echo 'cgroup-parent = "{CGROUP}"' >/etc/shoal/shoald.toml
 ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/laptop
 cp /root/.ssh/laptop.pub /root/.ssh/authorized_keys
+"""
+DOWNLOAD_SCRIPT = """
+sed -i s/bookworm/trixie/ /etc/apt/sources.list
+apt-get update
+apt-get full-upgrade --yes --download-only
 """
 # The kernel is this machine's, so `shoald setup` must not raise its limits.
 BOOT_SCRIPT = """
@@ -65,7 +68,7 @@ def manage_packages(root: Path, script: str) -> str:
 
 @pytest.fixture
 def root(tmp_path: Path) -> Iterator[Path]:
-    """Provide Debian 12 in memory, with the packages of Debian 13 in apt's cache."""
+    """Provide Debian 12 in memory, with an SSH server and without Shoal."""
     root = tmp_path / "root"
     root.mkdir()
     run("mount", "-t", "tmpfs", "-o", "size=8g,mode=755", "tmpfs", str(root))
@@ -95,10 +98,16 @@ class Client:
         ssh.write_text(f'#!/bin/sh\nexec {shutil.which("ssh")} {options} "$@"\n')
         ssh.chmod(0o755)
 
-    def shoal(self, *arguments: str, check: bool = True) -> str:
-        environment = [f"PATH={self._directory}:{os.defpath}", f"HOME={self._directory}", f"PYTHONPATH={debian.REPO}"]
+    def shoal(self, *arguments: str, check: bool = True, source: Path = debian.REPO) -> str:
+        environment = [f"PATH={self._directory}:{os.defpath}", f"HOME={self._directory}", f"PYTHONPATH={source}"]
         enter = ["nsenter", f"--net={self._network.outside}", "env", "--ignore-environment", *environment]
-        return run(*enter, sys.executable, "-m", "shoal", *arguments, stdin="", check=check, timeout=600)
+        return run(*enter, sys.executable, "-P", "-m", "shoal", *arguments, stdin="", check=check, timeout=600)
+
+    def deploy_site(self) -> None:
+        self.shoal("load", "--input", str(busybox_archive()))
+        options = ["--publish=8080:80", "--label=shoal.web=http://shop.internal", "--label=shoal.web.port=80"]
+        self.shoal("service", "create", "--name=web", "--quiet", "--no-resolve-image", *options, "busybox", *SERVE)
+        until(self.is_site_up, "the site responds", every=0.5)
 
     def is_site_up(self) -> bool:
         """Request the route and the published port."""
@@ -118,13 +127,11 @@ def booted(root: Path) -> Iterator[Client]:
 
 
 def test_site_survives_the_upgrade_from_debian_12_to_13(root: Path) -> None:
+    manage_packages(root, DOWNLOAD_SCRIPT)
     with booted(root) as client:
         assert manage_packages(root, "apt-mark showauto python3.11") == "python3.11\n"
         client.shoal("cluster", "create", f"root@{Host.address}")
-        client.shoal("load", "--input", str(busybox_archive()))
-        options = ["--publish=8080:80", "--label=shoal.web=http://shop.internal", "--label=shoal.web.port=80"]
-        client.shoal("service", "create", "--name=web", "--quiet", "--no-resolve-image", *options, "busybox", *SERVE)
-        until(client.is_site_up, "the site responds", every=0.5)
+        client.deploy_site()
         containers = client.shoal("ps", "--quiet")
 
         manage_packages(root, "apt-get full-upgrade --yes --no-download; apt-get autoremove --yes --purge")
@@ -151,3 +158,23 @@ def test_site_survives_the_upgrade_from_debian_12_to_13(root: Path) -> None:
     with booted(root) as client:
         until(client.is_site_up, "the site responds without the old Python", timeout=120, every=0.5)
         assert client.shoal("cluster", "upgrade", "--dry-run").split()[-1] == "none"
+
+
+def test_upgrade_from_0_6_0_moves_to_the_versioned_python_and_restarts_no_task(root: Path, tmp_path: Path) -> None:
+    extract_release("8e72853b", tmp_path / "release")
+    interpreter = root / "opt/shoal/current/bin/python3"
+    with booted(root) as client:
+        client.shoal("cluster", "create", f"root@{Host.address}", source=tmp_path / "release")
+        client.deploy_site()
+        assert interpreter.readlink() == Path("/usr/bin/python3")
+        assert manage_packages(root, "apt-mark showmanual python3.11") == ""
+        container = client.shoal("ps", "--quiet").strip()
+        inspect = ("inspect", "--format", "{{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}", container)
+        state = client.shoal(*inspect)
+
+        client.shoal("cluster", "upgrade")
+        assert interpreter.readlink() == Path("/usr/bin/python3.11")
+        assert manage_packages(root, "apt-mark showmanual python3.11") == "python3.11\n"
+        assert client.is_site_up()
+        assert client.shoal(*inspect) == state
+        assert len(client.shoal("service", "ps", "--quiet", "web").split()) == 1
