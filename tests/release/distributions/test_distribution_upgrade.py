@@ -45,7 +45,6 @@ apt-get full-upgrade --yes --download-only
 BOOT_SCRIPT = """
 mount --bind -o ro /proc/sys/fs /proc/sys/fs
 mkdir -p /run/sshd /run/systemd/system
-/usr/sbin/sshd -o UsePAM=no
 if [ -e /etc/systemd/system/shoald.service ]; then /usr/local/sbin/systemctl start shoald; fi
 """
 
@@ -88,7 +87,8 @@ def root(tmp_path: Path) -> Iterator[Path]:
 class Client:
     """Runs the checkout's client and a visitor's requests outside the server."""
 
-    def __init__(self, root: Path, network: Host) -> None:
+    def __init__(self, root: Path, network: Host, machine: debian.Machine) -> None:
+        self._machine = machine
         self._network = network
         self._directory = root.parent
         known_hosts = self._directory / "known_hosts"
@@ -102,6 +102,11 @@ class Client:
         environment = [f"PATH={self._directory}:{os.defpath}", f"HOME={self._directory}", f"PYTHONPATH={source}"]
         enter = ["nsenter", f"--net={self._network.outside}", "env", "--ignore-environment", *environment]
         return run(*enter, sys.executable, "-P", "-m", "shoal", *arguments, stdin="", check=check, timeout=600)
+
+    def restart_sshd(self) -> None:
+        self._machine.run("start-stop-daemon", "--stop", "--oknodo", "--retry=60", "--pidfile=/run/sshd.pid")
+        self._machine.run("/usr/sbin/sshd", "-o", "UsePAM=no")
+        until(lambda: self._machine.run("ss", "-Htln", "sport = 22"), "sshd listens", every=0.5)
 
     def deploy_site(self) -> None:
         self.shoal("load", "--input", str(busybox_archive()))
@@ -123,7 +128,9 @@ class Client:
 def booted(root: Path) -> Iterator[Client]:
     with host() as network, debian.machine(root, network, keeps_changes=True) as machine:
         machine.run("sh", "-ec", BOOT_SCRIPT)
-        yield Client(root, network)
+        client = Client(root, network, machine)
+        client.restart_sshd()
+        yield client
 
 
 def test_site_survives_the_upgrade_from_debian_12_to_13(root: Path) -> None:
@@ -135,6 +142,7 @@ def test_site_survives_the_upgrade_from_debian_12_to_13(root: Path) -> None:
         containers = client.shoal("ps", "--quiet")
 
         manage_packages(root, "apt-get full-upgrade --yes --no-download; apt-get autoremove --yes --purge")
+        client.restart_sshd()  # as its package would under systemd
         assert (root / "usr/bin/python3").readlink().name == "python3.13"
         assert manage_packages(root, "apt-mark showhold") == ""
         assert client.is_site_up()
