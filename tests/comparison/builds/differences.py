@@ -7,6 +7,11 @@ DIFFERENCES = {
     "`ArgsEscaped` after `CMD`": Mismatch("config", "ArgsEscaped", True, None),
     "A cache mount with `mode=0777`": Mismatch("content", "/tmp/cache-mode", b"755\n", b"777\n"),
     "A tmpfs mount on an existing directory": Mismatch("content", "/tmp/tmpfs-mode", b"755\n", b"1777\n"),
+    "`COPY --chmod=777 DIRECTORY /new/`": Mismatch("mode", "/tmp/destination", 0o755, 0o777),
+    "`COPY --chmod=700 FILE /new/`": Mismatch("mode", "/tmp/parent", 0o700, 0o755),
+    "`COPY --exclude=FILE FILE`": Mismatch("exists", "/tmp/excluded", True, False),
+    "`COPY FILE DIRECTORY /new`": Mismatch("success", "cannot copy to non-directory", False, True),
+    "`WORKDIR /tmp/../srv`": Mismatch("config", "WorkingDir", "/tmp/../srv", "/srv"),
     "`COPY << EOF`, with a space": Mismatch("success", '"/EOF": not found', False, True),
     "`COPY --parents`": Mismatch("success", "unknown flag: --parents", False, True),
 }

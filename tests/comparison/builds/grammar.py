@@ -11,12 +11,14 @@ CHOICES = {
     "parent": ["localhost/base", "$BASE", "localhost/configured", "first", "--platform=$BUILDPLATFORM first"],
     "verb": ["COPY", "COPY", "ADD"],
     "chown": ["", "", "", "--chown=app", "--chown=app:staff", "--chown=12", "--chown=12:34", "--chown=${UNSET:-5}:0"],
-    "chmod": ["", "", "", "", "--chmod=751", "--chmod=2775", "--chmod=u+x,go-w", "--chmod=a+rX", "--chmod=g=u"],
+    "chmod": ["", "", "", "", "--chmod=755", "--chmod=u+x,go-w", "--chmod=a+rX"],
+    # These are not combined with missing directories, whose modes are an accepted difference.
+    "mode": ["", "--chmod=751", "--chmod=2775", "--chmod=g=u", "--chmod=${UNSET:-0750}"],
     "link": ["--link", "--link --chown=12:34", "--link --chmod=755", "--link=false"],
     "exclude": ["*.log", "**/*.log", "./.env", "lib/", "lib --exclude=!lib/util", "m*", "src/lib"],
     "unpack": ["", "", "--unpack=true", "--unpack=false"],
     "file": ["notes", "./src/main", "/notes", "../notes", "file-link", "src/lib/util", "note?", "${UNSET:-notes}"],
-    "files": ["package*.json", "notes src/main", "src/m* absent*", "[np]*", "notes src", "*-link", "absent*"],
+    "files": ["package*.json", "notes src/main", "src/m* absent*", "[np]*", "src notes", "*-link", "absent*"],
     "tree": ["src", "src/", "src/.", "src/lib", "dir-link", "dir-link/", ".", "s?c"],
     "archive": ["site.tar", "site.tgz", "site.t*", "site.tar notes"],
     "url": ["$URL/script", "${URL}/tool.tgz", '"$URL/tool.tgz"', f"--checksum=sha256:{_CHECKSUM} $URL/pinned"],
@@ -31,7 +33,7 @@ CHOICES = {
     "assignment": ["MODE=dev", "MODE=prod", "FLAGS=-O2 MODE=fast", 'FLAGS="-O2 MODE=fast"', "MODE=x FLAGS=$MODE"],
     "argument": ["MODE", "MODE=default", "FLAGS=$MODE", "FLAGS", "TARGETARCH", "TARGETSTAGE"],
     "user": ["app", "app:staff", "1000", "12:34", "root"],
-    "workdir": ["/srv", "/srv-link", "/out/§/work", "work§", "/out/§/../§b", "/"],
+    "workdir": ["/srv", "/srv-link", "/out/§/work", "work§", "work§/../other§", "/"],
     "network": ["", "--network=none", "--network=default"],
     "change": [
         "rm /srv/old",
@@ -54,6 +56,11 @@ CHOICES = {
     "difference": [  # see differences.py
         "RUN --mount=type=cache,target=/mnt,mode=0777 stat -c %a /mnt >/tmp/cache-mode",
         "RUN --mount=type=tmpfs,target=/mnt stat -c %a /mnt >/tmp/tmpfs-mode",
+        "COPY --chmod=777 src /tmp/destination/",
+        "COPY --chmod=700 notes /tmp/parent/",
+        "COPY --exclude=notes notes /tmp/excluded",
+        "COPY notes src /out/§-mixed",
+        "WORKDIR /tmp/../srv",
         "COPY << EOF /out/§\ntext\nEOF",
         "COPY --parents src/./lib/* /out/§/",
     ],
@@ -76,7 +83,8 @@ FIRST_STAGE = "FROM «image» AS first\nARG URL"
 LAST_STAGE = "FROM «parent» AS last\nARG URL"
 INSTRUCTIONS = [
     "«verb» «chown» «chmod» «file» «new»",
-    "«verb» «chown» «chmod» «file» «existing»",
+    "«verb» «chown» «mode» «file» «existing»",
+    "«verb» «chown» «mode» «tree» /out",
     "«verb» «chown» «chmod» «files» «directory»",
     "«verb» «chown» «chmod» «tree» «directory»",
     "«verb» «chown» «chmod» «tree» «new»",
