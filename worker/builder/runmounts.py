@@ -150,24 +150,29 @@ class RunStepMounts:
             id, spec.sharing, owner, int(spec.mode or "755", 8), variant=variant
         )
         root, is_new = await stack.enter_async_context(acquisition)
-        if is_new and spec.origin:
-            async with open_copy_from_source(self._stage, spec.origin, reporter) as seed:
-                source: SourcePattern = {"root": str(seed), "pattern": spec.source or "/", "literal": True}
-                await build.helpers.run(
-                    CopySourcesJob(
-                        do="copy",
-                        sources=[source],
-                        root=str(root),
-                        target="/",
-                        owner="",
-                        mode="",
-                        owners=True,
-                        unpack=False,
-                    )
-                )
-                if not (spec.uid or spec.gid or spec.mode):
-                    _inherit_owner_and_mode(root, seed, spec.source)
+        if spec.origin:
+            async with build.components.step_locks[str(root)]:  # other builds must not see it half filled
+                if is_new:
+                    await self._fill_cache(root, spec, reporter)
         return root
+
+    async def _fill_cache(self, root: Path, spec: RunMount, reporter: BuildStepReporter) -> None:
+        async with open_copy_from_source(self._stage, spec.origin, reporter) as seed:
+            source: SourcePattern = {"root": str(seed), "pattern": spec.source or "/", "literal": True}
+            await self._stage.build.helpers.run(
+                CopySourcesJob(
+                    do="copy",
+                    sources=[source],
+                    root=str(root),
+                    target="/",
+                    owner="",
+                    mode="",
+                    owners=True,
+                    unpack=False,
+                )
+            )
+            if not (spec.uid or spec.gid or spec.mode):
+                _inherit_owner_and_mode(root, seed, spec.source)
 
     def _mount_subpath(
         self, spec: RunMount, root: Path, work_dir: Path, number: int, prepared: PreparedRunMounts, *, read_only: bool
@@ -218,17 +223,17 @@ class RunStepMounts:
         prepared.targets.append((target, False))
 
     async def _add_ssh_agents(self, work_dir: Path, stack: AsyncExitStack, prepared: PreparedRunMounts) -> None:
-        """Mount the SSH agent sockets. SSH_AUTH_SOCK points to the first, unless the Dockerfile sets it."""
+        """Mount the SSH agent sockets. SSH_AUTH_SOCK names the first, even without an agent, unless the Dockerfile sets it."""
         client, specs = self._stage.build.client, [spec for spec in self._mounts if spec.kind == "ssh"]
         for number, spec in enumerate(specs):
             id, target = spec.id or "default", spec.target or f"/run/buildkit/ssh_agent.{number}"
+            if not number and "SSH_AUTH_SOCK" not in self._stage.state.variables():
+                prepared.env.append(f"SSH_AUTH_SOCK={target}")
             if await client.has_ssh_agent(id):
                 path, owner = work_dir / f"agent-{number}", (int(spec.uid or 0), int(spec.gid or 0))
                 await stack.enter_async_context(serve_ssh_agent(client, id, path, owner, int(spec.mode or "600", 8)))
                 prepared.mounts.append(_oci_bind_mount(str(path), target, read_only=True))
                 prepared.targets.append((target, False))
-                if not number and "SSH_AUTH_SOCK" not in self._stage.state.variables():
-                    prepared.env.append(f"SSH_AUTH_SOCK={target}")
             elif spec.required:
                 raise InvalidArgument(f"no SSH agent {id!r} is forwarded from the client: pass --ssh {id}")
 
