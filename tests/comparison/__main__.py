@@ -29,7 +29,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=int(time.time()), help="of the first sequence (default: fresh)")
     parser.add_argument("--steps", type=int, default=200, help="in total, including edits and writes")
     parser.add_argument("--length", type=int, default=25, help="steps per sequence")
-    parser.add_argument("--jobs", type=int, default=8, help="concurrent sequences; Docker has networks for 14")
+    parser.add_argument("--jobs", type=int, default=8, help="concurrent sequences")
     parser.add_argument("--release", metavar="COMMIT", default="", help="run this commit instead of the checkout")
     parser.add_argument("--compose", type=Path, help="absolute path of Docker Compose (default: the newest)")
     parser.add_argument("--replay", metavar="STEPS", action="append", help="run these steps, separated by semicolons")

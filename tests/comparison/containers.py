@@ -1,11 +1,14 @@
-"""Defines the images, and reads what their containers see. Data is represented by tokens: files with unique names."""
+"""Defines the images, and reads what their containers see. Data is represented by tokens: files with unique names.
+
+A token contains its name until the restore job overwrites it. Like a database, an image with a VOLUME writes to it when it starts.
+"""
 
 import os
 import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.comparison.project import CONFIG_PATH, DATA_PATHS, IMAGE_VOLUMES
+from tests.comparison.project import CONFIG_PATH, DATA_PATHS, IMAGE_VOLUMES, RESTORE_COMMAND
 from tests.harness.images import archive, busybox_layer, layer
 
 NAMESPACE_KINDS = ("net", "ipc", "pid")
@@ -14,6 +17,14 @@ echo "image $(cat /image)"
 echo "environment $VALUE"
 for file in {CONFIG_PATH}/*; do [ ! -f $file ] || echo "files ${{file##*/}}=$(cat $file)"; done
 for path in {" ".join(DATA_PATHS)}; do for file in $path/*; do [ ! -f $file ] || echo "tokens $file"; done; done
+"""
+_START_COMMAND = "/bin/start"
+_START_SCRIPT = """#!/bin/sh
+for path; do echo started >> $path/.log; done
+exec sleep 1d
+"""
+_RESTORE_SCRIPT = """#!/bin/sh
+for file in /data/*; do [ ! -f $file ] || echo restored > $file; done
 """
 
 
@@ -44,8 +55,13 @@ class ContainerView:
 
 
 def create_image_archive(name: str) -> bytes:
-    files = layer({"image": name.encode(), "bin/report": _REPORT_SCRIPT.encode()})
-    config = {"Cmd": ["sleep", "1d"], "StopSignal": "SIGKILL", "Volumes": {path: {} for path in IMAGE_VOLUMES[name]}}
+    scripts = {"/bin/report": _REPORT_SCRIPT, _START_COMMAND: _START_SCRIPT, RESTORE_COMMAND: _RESTORE_SCRIPT}
+    files = layer({"image": name.encode()} | {path[1:]: script.encode() for path, script in scripts.items()})
+    config = {
+        "Cmd": [_START_COMMAND, *IMAGE_VOLUMES[name]],
+        "StopSignal": "SIGKILL",
+        "Volumes": {path: {} for path in IMAGE_VOLUMES[name]},
+    }
     return archive([busybox_layer(), files], [f"localhost/{name}:latest"], config)
 
 

@@ -1,12 +1,13 @@
 """The accepted differences from Docker Compose and Swarm, each with its sentence in the manual.
 
-Only the last two concern data that Docker still has. In both, the user has passed -v for a volume that the files' services mount.
+`limits` overrides this table: no difference can excuse lost data, or a service that was stopped without being named.
 """
 
 from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.comparison.history import NodeHistory
+from tests.comparison.limits import is_inexcusable
 from tests.comparison.mismatches import Check
 
 
@@ -21,14 +22,18 @@ class Difference(NamedTuple):
 
 def orphan_is_removed(check: Check, node: NodeHistory) -> bool:
     is_removed = check.shoal == "absent" and node.command.verb == "up"
-    return is_removed and node.is_remote and node.command.is_orphan(check.service)
+    if node.is_development or node.command.is_from_other_files(check.service):
+        return False
+    return is_removed and node.command.is_orphan(check.service)
 
 
 def command_covers_whole_stack(check: Check, node: NodeHistory) -> bool:
     command = node.command
     if command.named or check.service in command.selected or not command.is_in_project(check.service):
         return False
-    if command.verb == "down" and command.is_orphan(check.service) and not node.is_remote:
+    if command.verb == "down" and command.is_orphan(check.service) and node.is_development:
+        return False
+    if command.is_from_other_files(check.service):
         return False
     results = {"down": "absent", "rm": "absent", "stop": "stopped", "start": "1 running", "restart": "1 running"}
     return check.shoal == results.get(command.verb)
@@ -100,7 +105,7 @@ def _sees_own_anonymous_volume(check: Check, node: NodeHistory) -> bool:
 
 
 def unchanged_service_is_not_renewed(check: Check, node: NodeHistory) -> bool:
-    if "-V" not in node.command.flags or not node.is_remote:
+    if "-V" not in node.command.flags or node.is_development:
         return False
     if not _sees_own_anonymous_volume(check, node) or not node.was_attached(check.token):
         return False
@@ -359,6 +364,8 @@ def find_difference(check: Check, node: NodeHistory) -> str:
     """Return the name of the difference that explains a mismatch, or ""."""
     if check.token and check in node.accepted:
         return node.accepted[check]
+    if not node.is_swarm and is_inexcusable(check, node):
+        return ""
     for name, difference in DIFFERENCES_BY_NAME.items():
         if (
             difference.is_swarm == node.is_swarm

@@ -1,9 +1,20 @@
 """Turns a seed into steps. To add a step, give its template a weight."""
 
+from collections.abc import Iterable
 from copy import deepcopy
 from random import Random
 
-from tests.comparison.project import ANONYMOUS, BIND_SOURCE, DATA_PATHS, IMAGE_VOLUMES, TEST_FILE, Project
+from tests.comparison.project import (
+    ANONYMOUS,
+    BIND_SOURCE,
+    DATA_PATHS,
+    IMAGE_VOLUMES,
+    RESTORE_JOB,
+    SECOND_FILE,
+    SECOND_SERVICES,
+    TEST_FILE,
+    Project,
+)
 
 SERVICES = ("web", "db", "api")
 VOLUMES = ("data", "data", "cache", "shared", "external")
@@ -76,7 +87,17 @@ OTHER_COMMANDS = {
     "rm -f -s -v {service}": 1,
     "run --rm {service} report": 4,
 }
-OPTIONS = {"": 20, "--profile debug": 4, f"-f {TEST_FILE}": 2, f"-f compose.yaml -f {TEST_FILE}": 1}
+OPTIONS = {
+    "": 20,
+    "--profile debug": 4,
+    f"-f {TEST_FILE}": 2,
+    f"-f compose.yaml -f {TEST_FILE}": 1,
+    "-p @": 2,
+    "-p @ -f compose.yaml": 1,
+}
+NEIGHBORS = {f"-f {SECOND_FILE}": 4, "-p @_ci": 1, "-p @_ci -f compose.yaml": 1}  # other projects in the same directory
+CLEANUPS = {"prune": 3, "prune -a": 1, "volume rm {removable_volume}": 2}
+AFTER_RESTORE = {"restart": 3, "start": 2, "stop": 1, "down -v": 1, "up -d": 1}
 
 
 class StepGenerator:
@@ -91,7 +112,7 @@ class StepGenerator:
         self._is_for_development = seed % 2 == 0
         self._edits = EDITS | DEVELOPMENT_EDITS if self._is_for_development else EDITS
         self._deploys = DEPLOYS | DEVELOPMENT_DEPLOYS if self._is_for_development else DEPLOYS
-        self._projects = [Project("", "shop"), Project("", "blog")]
+        self._projects = [Project("", "shop"), Project("", "shop_test")]
 
     def add_first_deploy(self) -> None:
         self._add_edit({"mount {service} {path} {source}": 1})
@@ -104,6 +125,11 @@ class StepGenerator:
             self._projects.reverse()
             self.add_first_deploy()
 
+        if self._happens(0.15):
+            self._add_neighbor()
+        if self._happens(0.12):
+            self._add_restore()
+
         self._add_edit(self._edits)
         if self._happens(0.7):
             self._add_deploy()
@@ -112,8 +138,26 @@ class StepGenerator:
         while self._happens(0.5):
             self._add_command(OTHER_COMMANDS)
         if self._happens(0.3):
+            self.steps.append(self._choose(CLEANUPS))
+        if self._happens(0.3):
             self._add_edit({"revert": 1})
             self._add_deploy()
+
+    def _add_neighbor(self) -> None:
+        options = self._choose(NEIGHBORS)
+        services = SECOND_SERVICES if SECOND_FILE in options else ()
+        self.steps += [f"compose {options} up -d", "write"]
+        while self._happens(0.6):
+            self.steps.append(f"compose {options} {self._choose(OTHER_COMMANDS, services)}")
+
+    def _add_restore(self) -> None:
+        """Run the restore job once, and write data that a second run would overwrite."""
+        self._add_edit({"mount {service} /data data": 1})
+        self._add_edit({"seed data tools": 3, "seed data": 1})
+        self.steps += ["compose --profile tools up -d", "write"]
+        if self._happens(0.3):
+            self._add_edit({f"drop {RESTORE_JOB}": 1})
+        self._add_command(AFTER_RESTORE)
 
     def _add_edit(self, templates: dict[str, int]) -> None:
         """Add an edit that changes the files."""
@@ -140,15 +184,16 @@ class StepGenerator:
     def _happens(self, probability: float) -> bool:
         return self._random.random() < probability
 
-    def _choose(self, templates: dict[str, int]) -> str:
+    def _choose(self, templates: dict[str, int], services: Iterable[str] = ()) -> str:
         project = self._projects[0]
         choice = self._random.choice
-        service = choice(sorted(project.services))
+        servers = sorted(project.services.keys() - {RESTORE_JOB})
+        service = choice(servers)
         mounted_paths = [path for path in DATA_PATHS if path in project.services[service].mounts]
         [template] = self._random.choices(list(templates), list(templates.values()))
         return template.format(
-            service=service,
-            other_service=choice(sorted(project.services)),
+            service=min(services, default=service),
+            other_service=choice(servers),
             new_service=choice(SERVICES),
             image=choice(list(IMAGE_VOLUMES)),
             path=choice(DATA_PATHS),
@@ -156,6 +201,7 @@ class StepGenerator:
             source=choice((*VOLUMES, ANONYMOUS, ANONYMOUS, BIND_SOURCE)),
             volume=choice(VOLUMES),
             declared_volume=choice(sorted(project.volumes) or VOLUMES),
+            removable_volume=choice(sorted(project.volumes - {"external"}) or ["data"]),
             number=len(self.steps),
         )
 

@@ -47,6 +47,10 @@ class NodeHistory:
     spared: dict[str, str] = field(default_factory=dict)  # the difference that ran a service while Swarm could not
 
     @property
+    def is_development(self) -> bool:
+        return self.name == "development"
+
+    @property
     def is_remote(self) -> bool:
         return self.name == "remote"
 
@@ -55,6 +59,7 @@ class NodeHistory:
         return self.name == "swarm"
 
     def begin_step(self, command: Command, docker_result: Result, result: Result) -> None:
+        command = command.select_deployed(self.before.services | self.docker_before.services)
         self.command = command
         self.docker_result = docker_result
         self.result = result
@@ -97,6 +102,10 @@ class NodeHistory:
         on_docker = self.docker_before.list_roots(service) & self.docker_now.list_roots(service)
         on_node = self.before.list_roots(service) & self.now.list_roots(service)
         return len(on_docker), len(on_node)
+
+    def list_differing_services(self) -> set[str]:
+        """Return the services whose existence or mounts an accepted difference has changed."""
+        return self.diverged.keys() | {check.service for check in self.accepted if check.aspect == "mount"}
 
     def list_volume_users(self, volume: str) -> set[str]:
         """Return the services that mounted the named volume before this step."""

@@ -41,6 +41,8 @@ def compare_results(docker: Result, shoal: Result, service: str) -> Iterator[Che
 def compare_observations(docker: Observation, shoal: Observation) -> Iterator[Check]:
     for token in sorted(docker.stored_tokens | shoal.stored_tokens):
         yield Check("stored data", token in docker.stored_tokens, token in shoal.stored_tokens, token=token)
+    for token in sorted(docker.stored_tokens.keys() & shoal.stored_tokens.keys()):
+        yield Check("intact data", docker.stored_tokens[token], shoal.stored_tokens[token], token=token)
     for service in sorted({*docker.services, *shoal.services, *shoal.running}):
         yield Check("state", docker.describe_state(service), shoal.describe_state(service), service)
         for expected, actual in zip(docker.running.get(service, ()), shoal.running.get(service, ()), strict=False):

@@ -8,10 +8,13 @@ from typing import Any
 IMAGE_VOLUMES = {"plain": (), "plain2": (), "store": ("/data",), "store2": ("/data",), "moved": ("/state",)}
 DATA_PATHS = ("/data", "/state")
 CONFIG_PATH = "/conf"
+RESTORE_COMMAND = "/bin/restore"
 ANONYMOUS = "anonymous"
 BIND_SOURCE = "./uploads"
 SHARING_KEYS = ("network_mode", "ipc", "pid", "volumes_from")
 TEST_FILE = "compose.test.yaml"  # works alone, and on top of compose.yaml
+SECOND_FILE = "compose.monitoring.yaml"  # a second project: it shares no service with the other files
+RESTORE_JOB = "seed"  # overwrites the data in its volume, and exits
 
 
 @dataclass
@@ -24,6 +27,7 @@ class Service:
     shared: str = ""  # the key of SHARING_KEYS that names the dependency, in place of depends_on
     joins_bridge: bool = False
     restart: str = "no"
+    command: str = ""
     replicas: int = 1  # only in a stack file
 
     def render(self) -> dict[str, Any]:
@@ -36,6 +40,8 @@ class Service:
             "restart": self.restart,
             "ipc": "shareable",
         }
+        if self.command:
+            rendered["command"] = [self.command]
         if self.joins_bridge and self.shared != "network_mode":
             rendered["networks"] = ["default", "outside"]
         if self.shared == "volumes_from":
@@ -50,12 +56,15 @@ class Service:
 def _render_mount(source: str, target: str) -> str:
     if source == ANONYMOUS:
         return target
+    if source == BIND_SOURCE:  # on a remote node, two stacks cannot share a project path
+        return f"{source}-${{COMPOSE_PROJECT_NAME}}:{target}"
     if target == CONFIG_PATH:
         return f"{source}:{target}:ro"
     return f"{source}:{target}"
 
 
 TEST_SERVICES = {"web": Service("plain", {"/state": "scratch"}, value="test")}
+SECOND_SERVICES = {"monitor": Service("store", {"/state": "metrics"}, value="second")}
 
 
 class Project:
@@ -82,18 +91,22 @@ class Project:
             if dependency is None or dependency.profile or dependency.dependency:
                 service.dependency = ""  # keeps the file valid
                 service.shared = ""
-            self.volumes.update(filter(_is_named_volume, service.mounts.values()))
+            self.volumes.update(filter(is_named_volume, service.mounts.values()))
 
     def render(self) -> dict[str, str]:
         """Return the content of each file."""
         files = dict(self.files)
         files["compose.yaml"] = self._render_file(self.services, self.volumes)
         files[TEST_FILE] = self._render_file(TEST_SERVICES, {"scratch"})
+        files[SECOND_FILE] = self._render_file(SECOND_SERVICES, {"metrics"})
         overridden = sorted(self._overrides.keys() & self.services.keys())
         if overridden:
             services = {name: {"environment": {"VALUE": self._overrides[name]}} for name in overridden}
             files["compose.override.yaml"] = json.dumps({"services": services})
         return files
+
+    def resolve_volume(self, key: str, stack: str) -> str:
+        return self._render_volumes({key})[key].get("name", f"{stack}_{key}")
 
     def _render_volumes(self, volumes: set[str]) -> dict[str, Any]:
         options = {
@@ -123,8 +136,11 @@ class Project:
     def edit_add(self, name: str, image: str) -> None:
         self.services.setdefault(name, Service(image))
 
+    def edit_seed(self, volume: str, profile: str = "") -> None:
+        self.services[RESTORE_JOB] = Service("plain", {"/data": volume}, profile=profile, command=RESTORE_COMMAND)
+
     def edit_drop(self, name: str) -> None:
-        if name in self.services and len(self.services) > 1:
+        if name in self.services and self.services.keys() - {name, RESTORE_JOB}:
             self._dropped[name] = self.services.pop(name)
 
     def edit_restore(self) -> None:
@@ -200,5 +216,5 @@ class Project:
             self.files[new_path] = self.files.pop(path)
 
 
-def _is_named_volume(source: str) -> bool:
+def is_named_volume(source: str) -> bool:
     return source != ANONYMOUS and not source.startswith(".")

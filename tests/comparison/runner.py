@@ -14,7 +14,7 @@ from tests.comparison.command import Command, parse_command
 from tests.comparison.differences import DIFFERENCES_BY_NAME, find_difference
 from tests.comparison.history import NodeHistory, Token
 from tests.comparison.mismatches import Check, compare_observations, compare_results
-from tests.comparison.project import DATA_PATHS, Project
+from tests.comparison.project import DATA_PATHS, SECOND_FILE, Project
 from tests.comparison.targets import Observation, Result, Target
 from tests.harness.shrink import shrink
 from tests.harness.wait import until
@@ -60,6 +60,7 @@ class SequenceRunner:
     """A step's first word selects a `do_` method."""
 
     project_type = Project
+    project_names = ("shop", "shop_test")  # one is a prefix of the other
 
     def __init__(self, targets: Sequence[Target], counts: Counter[str], log: Callable[[str], None]) -> None:
         self._all_targets = targets
@@ -69,7 +70,8 @@ class SequenceRunner:
         self._counts = counts
         self._log = log
         self._prefix = f"s{os.urandom(3).hex()}"
-        self._projects = [self.project_type(self._prefix, name) for name in ("shop", "blog")]  # the first is selected
+        self._projects = [self.project_type(self._prefix, name) for name in self.project_names]  # the first is selected
+        self._stacks: set[str] = set()
         self._expected = Observation()
         self._volumes = {target: {f"{self._prefix}-external"} for target in targets}
         self._step_number = 0
@@ -88,7 +90,7 @@ class SequenceRunner:
         self._log(step)
         self._step_number += 1
         if step.startswith(DEVELOPMENT_STEPS):
-            self._nodes = {target: node for target, node in self._nodes.items() if not node.is_remote}
+            self._nodes = {target: node for target, node in self._nodes.items() if node.is_development}
             self._targets = [self._docker, *self._nodes]
         for node in self._nodes.values():
             node.begin_step(Command(), Result(), Result())
@@ -154,8 +156,45 @@ class SequenceRunner:
                 for node in self._nodes.values():
                     _write_token(node, name, Token(service, path, container.describe_source(path)))
 
-    def do_compose(self, *arguments: str) -> None:
+    def do_prune(self, *flags: str) -> None:
+        """Run `volume prune`, optionally with -a."""
+        if flags and any(map(self._is_used_only_on_docker, self._expected.volume_users)):
+            self._counts["skipped: prune -a"] += 1
+            return
+
+        self._counts[" ".join(["step: prune", *flags])] += 1
+        for target in self._targets:
+            target.prune_volumes(self._stacks, self._volumes[target], includes_named=bool(flags))
+        for node in self._nodes.values():
+            node.begin_step(Command(verb="prune", flags=set(flags)), Result(), Result())
+
+    def do_volume(self, verb: str, key: str) -> None:
+        """Run `volume rm -f` on one of the project's named volumes."""
+        assert verb == "rm"
+        project = self._projects[0]
+        volume = project.resolve_volume(key, project.name)
+        if self._is_used_only_on_docker(volume):
+            self._counts["skipped: volume rm"] += 1
+            return
+
+        self._counts["step: volume rm"] += 1
+        expected, *results = (
+            Result(each.engine.status(f"/volumes/{volume}?force=1", "DELETE")) for each in self._targets
+        )
+        for node, result in zip(self._nodes.values(), results, strict=True):
+            node.begin_step(Command(verb="volume rm", volumes={volume}), expected, result)
+
+    def _is_used_only_on_docker(self, volume: str) -> bool:
+        """Return whether an accepted difference has freed the volume on a node. Deleting it there is what the user asks for."""
+        users = self._expected.volume_users.get(volume) if volume else None
+        return bool(users) and any(users <= node.list_differing_services() for node in self._nodes.values())
+
+    def do_compose(self, *words: str) -> None:
+        """Run a command, in which @ stands for the project's default name."""
+        arguments = [word.replace("@", self._projects[0].name) for word in words]
         command = parse_command(self._projects[0], arguments)
+        self._stacks.add(command.project)
+        self._counts.update(f"option: {word}" for word in words if word in ("-p", SECOND_FILE))
         self._counts[f"step: compose {command.describe_kind()}"] += 1
         with ThreadPoolExecutor() as pool:
             expected, *results = pool.map(partial(self._run_command, arguments), self._targets)

@@ -1,5 +1,6 @@
 """Starts the daemons, runs commands on them and observes them. Sequences share the daemons, and use distinct name prefixes."""
 
+import fnmatch
 import os
 import shutil
 import subprocess
@@ -7,21 +8,25 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Lock
 from typing import Any
 
 from common.compose.names import STACK_LABEL
+from tests.comparison.command import split_service_name
 from tests.comparison.containers import ContainerView, create_image_archive, read_container
-from tests.comparison.project import IMAGE_VOLUMES
+from tests.comparison.project import IMAGE_VOLUMES, RESTORE_JOB
 from tests.harness import warm
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.docker_engine import docker_engine
 from tests.harness.laptop import DEVELOPMENT_FLAGS
 from tests.harness.release import install_release
+from worker.volumes.base import ANONYMOUS_LABEL
 
 COMMAND_TIMEOUT = 180
+_DOCKER_FLAGS = ("--iptables=false", "--default-address-pool=base=172.20.0.0/16,size=24")  # the default has 30 networks
 
 
 @dataclass
@@ -38,7 +43,7 @@ class Observation:
 
     services: set[str] = field(default_factory=set)
     running: dict[str, list[ContainerView]] = field(default_factory=dict)
-    stored_tokens: set[str] = field(default_factory=set)
+    stored_tokens: dict[str, bool] = field(default_factory=dict)  # False for those that were overwritten
     internal_networks: set[str] = field(default_factory=set)
     volume_users: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     volume_owners: dict[str, str] = field(default_factory=dict)  # the project that created each; only for Shoal
@@ -81,6 +86,7 @@ class Target:
         self.checkouts.mkdir()
         self.registry_data: Path | None = None
         self._command = command
+        self._prune_lock = Lock()  # Docker rejects concurrent prunes
 
     def start(self) -> None:
         self._start_daemon()
@@ -131,14 +137,31 @@ class Target:
             self.engine.docker("stop", id)
         return ids
 
+    def prune_volumes(self, projects: set[str], volumes: set[str], *, includes_named: bool) -> None:
+        """Prune only these projects, whose containers have mounted `volumes`, because other sequences share the daemon."""
+        self._prune_by_label("com.docker.compose.project", projects, includes_named=includes_named)
+
+        # Docker gives anonymous volumes no label of their project, so no filter could confine their prune.
+        unused = self.engine.call_api("/volumes", filters={"dangling": ["true"], "label": [ANONYMOUS_LABEL]})
+        for name in volumes & {volume["Name"] for volume in unused["Volumes"]}:
+            self.engine.call_api(f"/volumes/{name}", "DELETE")
+
+    def _prune_by_label(self, label: str, values: set[str], *, includes_named: bool) -> None:
+        for value in values:
+            filters = {"label": [f"{label}={value}"], "all": [str(includes_named).lower()]}
+            with self._prune_lock:
+                self.engine.call_api("/volumes/prune", "POST", filters=filters)
+
     def observe(self, prefix: str) -> Observation | None:
-        """Return the current state, or None if a container exited while it was read."""
+        """Return the current state, or None if the restore job is running or a container exited while it was read."""
         observation = self._observe_services(prefix)
         for container in self._list("/containers/json", prefix, all="1"):
             for mount in container["Mounts"]:
                 observation.volume_users[mount.get("Name", "")].add(_service_name(container))
             if container["State"] != "running":
                 continue
+            if split_service_name(_service_name(container))[1] == RESTORE_JOB:
+                return None
             try:
                 view = read_container(self.engine.call_api(f"/containers/{container['Id']}/json"))
             except (OSError, AssertionError):
@@ -149,11 +172,13 @@ class Target:
         observation.stored_tokens = self._find_stored_tokens(prefix)
         return observation
 
-    def _find_stored_tokens(self, prefix: str) -> set[str]:
-        tokens = set()
-        for directory in (self.engine.root / "volumes", *self.checkouts.glob(f"{prefix}-*/uploads")):
-            for _, _, names in os.walk(directory):
-                tokens.update(name for name in names if name.startswith(f"{prefix}-"))
+    def _find_stored_tokens(self, prefix: str) -> dict[str, bool]:
+        tokens = {}
+        for directory in (self.engine.root / "volumes", *self.checkouts.glob(f"{prefix}-*/uploads-*")):
+            for parent, _, names in os.walk(directory):
+                for name in fnmatch.filter(names, f"{prefix}-*"):
+                    with suppress(FileNotFoundError):  # its volume is being deleted
+                        tokens[name] = Path(parent, name).read_text() == name
         return tokens
 
     def _list(self, path: str, prefix: str, **query: str) -> Any:
@@ -197,6 +222,9 @@ class ShoalTarget(Target):
             self._wrapper = ["env", f"--chdir={source}", *environment]
         super().__init__(name, engine, *environment, sys.executable, "-m", "shoal", "-H", engine.url, "compose")
 
+    def prune_volumes(self, projects: set[str], volumes: set[str], *, includes_named: bool) -> None:
+        self._prune_by_label(STACK_LABEL, projects, includes_named=includes_named)
+
     def hide_checkouts(self) -> None:
         script = f'mount -t tmpfs -o ro hidden {self.checkouts}; exec "$@"'
         self._wrapper += ["unshare", "--mount", "--propagation", "slave", "sh", "-ec", script, "sh"]
@@ -222,8 +250,8 @@ class ShoalTarget(Target):
         return observation
 
     def _remove_services(self, prefix: str) -> None:
-        for project in {name.partition("_")[0] for name in self._observe_services(prefix).services}:
-            self.run(project, ["--profile", "*", "down", "--remove-orphans"])
+        for project in {split_service_name(name)[0] for name in self._observe_services(prefix).services}:
+            self.run(".", ["-p", project, "down"])
 
 
 @contextmanager
@@ -232,12 +260,13 @@ def start_targets(compose: Path, release: str = "") -> Iterator[list[Target]]:
     subprocess.run([REPO / "packaging/peer"], check=True)
     source = install_release(release) / "source" if release else None
     with ExitStack() as stack:
-        docker = Target("docker", stack.enter_context(docker_engine("--iptables=false")), str(compose))
+        docker = Target("docker", stack.enter_context(docker_engine(*_DOCKER_FLAGS)), str(compose))
         development = ShoalTarget("development", stack.enter_context(daemon(*DEVELOPMENT_FLAGS, start=False)), source)
         remote = ShoalTarget("remote", stack.enter_context(daemon("--registry", "localhost:5000", start=False)), source)
+        server = ShoalTarget("server", stack.enter_context(daemon("--registry", "localhost:5000", start=False)), source)
         remote.hide_checkouts()
 
-        targets = [docker, development, remote]
+        targets = [docker, development, server, remote]
         with ThreadPoolExecutor() as pool:
             list(pool.map(Target.start, targets))
         yield targets

@@ -75,7 +75,7 @@ class ScriptRunner(SequenceRunner):
             return checks
 
         readers = {"published build": _read_published_version}
-        if not node.is_remote:
+        if node.is_development:
             readers |= {"tagged build": _read_tagged_version, "network label": _read_network_label}
         [target] = [target for target in self._nodes if target.name == node.name]
         for aspect, read in readers.items():

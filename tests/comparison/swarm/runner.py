@@ -32,6 +32,7 @@ _CREATE_FLAGS = (
 
 class SwarmRunner(SequenceRunner):
     project_type = Stack
+    project_names = ("shop", "blog")
 
     def set_up(self) -> None:
         super().set_up()
