@@ -103,7 +103,7 @@ AFTER_RESTORE = {"restart": 3, "start": 2, "stop": 1, "down -v": 1, "up -d": 1}
 class StepGenerator:
     """Applies the edits to its own projects, so that most steps name something that exists.
 
-    Even seeds include the steps that only a development node follows.
+    Even seeds include the steps that only a development node follows. Odd seeds run on the other nodes.
     """
 
     def __init__(self, seed: int) -> None:
@@ -208,6 +208,8 @@ class StepGenerator:
 
 def generate_steps(seed: int, length: int) -> list[str]:
     generator = StepGenerator(seed)
+    if seed % 2:
+        generator.steps.append("servers")
     generator.add_first_deploy()
     while len(generator.steps) < length:
         generator.add_round()

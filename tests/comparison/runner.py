@@ -90,19 +90,28 @@ class SequenceRunner:
         self._log(step)
         self._step_number += 1
         if step.startswith(DEVELOPMENT_STEPS):
-            self._nodes = {target: node for target, node in self._nodes.items() if node.is_development}
-            self._targets = [self._docker, *self._nodes]
+            self._keep_nodes(is_development=True)
         for node in self._nodes.values():
             node.begin_step(Command(), Result(), Result())
         self._perform(step)
 
-        self._expected = self._observe(self._docker)
-        for target, node in self._nodes.items():
+        with ThreadPoolExecutor() as pool:
+            self._expected, *observations = pool.map(self._observe, self._targets)
+        for (target, node), observation in zip(self._nodes.items(), observations, strict=True):
+            node.now = observation
             self._compare(target, node)
+
+    def _keep_nodes(self, *, is_development: bool) -> None:
+        self._nodes = {target: node for target, node in self._nodes.items() if node.is_development == is_development}
+        self._targets = [self._docker, *self._nodes]
 
     def _perform(self, step: str) -> None:
         name, *arguments = step.split()
         getattr(self, f"do_{name}")(*arguments)
+
+    def do_servers(self) -> None:
+        """Continue without the development node, which other sequences cover."""
+        self._keep_nodes(is_development=False)
 
     def do_switch(self) -> None:
         self._counts["step: switch"] += 1
@@ -230,15 +239,16 @@ class SequenceRunner:
         start = time.monotonic()
         node.docker_now = self._expected
         while True:
-            node.now = self._observe(target)
             checks = self._list_checks(node)
             mismatches = {check: find_difference(check, node) for check in checks if check.docker != check.shoal}
             unexplained = [check for check, difference in mismatches.items() if not difference]
             if not unexplained:
                 break
-            if time.monotonic() - start > self._settle_timeout(node):
+            elapsed = time.monotonic() - start
+            if elapsed > self._settle_timeout(node):
                 raise MismatchError(node, unexplained)
-            time.sleep(0.5)
+            time.sleep(max(0.2, elapsed / 2))
+            node.now = self._observe(target)
 
         self._counts.update(f"compared: {check.aspect}" for check in checks)
         self._counts.update({f"accepted: {name}" for check, name in mismatches.items() if check not in node.accepted})

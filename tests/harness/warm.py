@@ -168,12 +168,14 @@ class _ForkServerClient:
 
 
 _fork_servers: dict[str, _ForkServerClient] = {}  # by preloaded library, usually ""
+_startup_lock = threading.Lock()
 
 
 def _get_fork_server(preload: str = "") -> _ForkServerClient:
     """Return this process's fork server, starting it if needed. A forked daemon already has one."""
-    if preload not in _fork_servers:
-        _fork_servers[preload] = _start_fork_server(preload)
+    with _startup_lock:
+        if preload not in _fork_servers:
+            _fork_servers[preload] = _start_fork_server(preload)
     return _fork_servers[preload]
 
 

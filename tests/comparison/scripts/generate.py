@@ -49,8 +49,7 @@ def generate_script_steps(seed: int, length: int) -> list[str]:
     random = Random(seed)
     rounds = ROUNDS | DEVELOPMENT_ROUNDS if seed % 2 == 0 else ROUNDS
     steps = split_steps(_FIRST_ROUND)
-    if seed % 2 == 0:
-        steps.insert(0, "development")
+    steps.insert(0, "servers" if seed % 2 else "development")
 
     while len(steps) < length:
         [template] = random.choices(list(rounds), list(rounds.values()))
