@@ -9,6 +9,7 @@ from typing import NamedTuple
 from tests.comparison.history import NodeHistory
 from tests.comparison.limits import is_inexcusable
 from tests.comparison.mismatches import Check
+from tests.comparison.project import RESTORE_JOB
 
 
 class Difference(NamedTuple):
@@ -130,7 +131,8 @@ def removed_service_starts_empty(check: Check, node: NodeHistory) -> bool:
     token = node.tokens[check.token]
     if check.shoal or not token.is_anonymous or not token.has_outlived_service or node.was_attached(check.token):
         return False
-    return any(command.verb in ("down", "rm") or "-V" in command.flags for command in token.later_commands)
+    commands = [command for command in token.later_commands if token.service in command.selected | command.dependencies]
+    return any(command.verb in ("down", "rm") or "-V" in command.flags for command in commands)
 
 
 def other_anonymous_volume_is_kept(check: Check, node: NodeHistory) -> bool:
@@ -167,6 +169,18 @@ def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:
     if check.shoal or f"Volume {volume} Removing" not in " ".join(node.docker_result.output.split()):
         return False
     return node.docker_now.volume_users[volume].isdisjoint(node.before.services)
+
+
+def finished_job_holds_no_volume(check: Check, node: NodeHistory) -> bool:
+    """Compose keeps the job's container, and only therefore the volume."""
+    job = f"{node.command.project}_{RESTORE_JOB}"
+    users = node.docker_now.volume_users[node.tokens[check.token].source] & node.before.services
+    return not check.shoal and users == {job} and job in node.command.defined - node.command.selected
+
+
+def finished_job_is_not_rerun(check: Check, node: NodeHistory) -> bool:
+    """Without files, Compose knows no profiles, and runs the restore job again."""
+    return node.command.verb in ("start", "restart") and node.command.ignores_files and not node.command.named
 
 
 def namespace_is_rejoined(check: Check, node: NodeHistory) -> bool:
@@ -348,6 +362,15 @@ DIFFERENCES = (
         "With names, it deletes only those that the deployed services mount.",
     ),
     Difference(
+        finished_job_is_not_rerun, ("intact data",), "service-selection.md", "use the profiles of the last deploy"
+    ),
+    Difference(
+        finished_job_holds_no_volume,
+        ("stored data",),
+        "stacks.md",
+        "An inactive service that has exited does not protect a volume that an enabled service mounts too.",
+    ),
+    Difference(
         attached_volume_is_deleted,
         ("stored data",),
         "stacks.md",
@@ -386,6 +409,8 @@ def _find_earlier_cause(check: Check, node: NodeHistory) -> str:
         is_stored_on_one_side = Check("stored data", bool(check.docker), bool(check.shoal), token=check.token)
         if is_stored_on_one_side in node.accepted:
             return node.accepted[is_stored_on_one_side]
+    if check.aspect == "intact data":  # only Docker still had the job, or had it with this volume
+        return node.diverged.get(f"{node.command.project}_{RESTORE_JOB}", "")
     if check.aspect == "exit code" and node.command.verb in ("start", "restart"):
         services = node.command.selected | node.command.dependencies
         return max((node.diverged.get(service, "") for service in services), default="")

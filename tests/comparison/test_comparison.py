@@ -7,7 +7,7 @@ import pytest
 
 from tests.comparison.differences import DIFFERENCES_BY_NAME
 from tests.comparison.generate import generate_steps
-from tests.comparison.regressions import DATA_LOSSES, STALE_IMAGE
+from tests.comparison.regressions import DATA_LOSSES, SELECTION_ERRORS, STALE_IMAGE
 from tests.comparison.runner import run_steps, split_steps
 from tests.comparison.swarm.generate import generate_swarm_steps
 from tests.comparison.swarm.runner import SwarmRunner
@@ -16,9 +16,9 @@ from tests.comparison.targets import start_targets
 from tests.harness.daemon import REPO
 from tests.harness.plugins import PLUGINS
 
-SEEDS = (3, 5, 7)
+SEEDS = (3, 4, 7)
 LENGTH = 20
-DEVELOPMENT_SEQUENCE = (  # odd seeds have no such steps
+DEVELOPMENT_SEQUENCE = (
     "edit share web db network_mode; edit bridge db; edit restart web unless-stopped; compose up -d; write; "
     "halt web start; halt web; edit share web db volumes_from; compose up -d; halt db restart"
 )
@@ -34,6 +34,7 @@ def test_accepted_difference_is_in_the_manual(name: str) -> None:
 
 def test_sequences_match_compose_on_docker() -> None:
     sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
+    sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS]
     sequences.append(split_steps(DEVELOPMENT_SEQUENCE))
     with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
         outcomes = list(pool.map(partial(run_steps, targets), sequences))

@@ -1,6 +1,6 @@
 """Checks that the comparison with Docker fails on a release that deleted too much, and kept old images."""
 
-from tests.comparison.regressions import DATA_LOSSES, LOSSY_RELEASE, STALE_IMAGE
+from tests.comparison.regressions import DATA_LOSSES, LOSSY_RELEASE, SELECTION_ERRORS, STALE_IMAGE, WHOLE_STACK_RELEASE
 from tests.comparison.runner import run_steps, split_steps
 from tests.comparison.swarm.runner import SwarmRunner
 from tests.comparison.swarm.targets import start_swarm_targets
@@ -16,6 +16,15 @@ def test_comparison_reports_data_that_a_release_deleted() -> None:
             assert error is not None, sequence
             assert error.kind.endswith("stored data"), error
             assert "True with Docker, False with Shoal" in str(error)
+
+
+def test_comparison_reports_services_that_a_release_selected_wrongly() -> None:
+    with start_targets(PLUGINS / "docker-compose", WHOLE_STACK_RELEASE) as targets:
+        for sequence, aspect in SELECTION_ERRORS.items():
+            error = run_steps(targets, split_steps(f"servers; {sequence}")).error
+
+            assert error is not None, sequence
+            assert error.kind == f"server: {aspect}", error
 
 
 def test_comparison_reports_an_image_that_a_release_kept() -> None:
