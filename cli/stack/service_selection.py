@@ -70,6 +70,10 @@ class ServiceSelector:
         orphans = self.selection.unselected - self._project.inactive if remove_orphans else ()
         return sorted(self._project.enabled.union(orphans))
 
+    def list_inactive_keys(self, *, remove_orphans: bool) -> frozenset[str] | None:
+        """Return what a manager needs to tell orphans among the services removed earlier, or None if it does not have to."""
+        return self._project.inactive if remove_orphans and self._loader.has_files else None
+
     @property
     def other_project(self) -> frozenset[str]:
         return self.selection.other_project if self._loader.has_files else frozenset()

@@ -113,6 +113,7 @@ def down(
             volume_scope=with_other_project(volume_scope, name, others),
             project_services=_list_project_services(session, loader, files, remove_orphans=remove_orphans),
             selected=selector.list_selected_keys(remove_orphans=remove_orphans),
+            inactive=selector.list_inactive_keys(remove_orphans=remove_orphans),
             other_services=() if remove_orphans else others,
         )
     except ApiError as error:

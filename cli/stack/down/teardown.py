@@ -42,18 +42,22 @@ def remove_stack(
     volume_scope: VolumeScope | None = None,
     project_services: Sequence[str] | None = None,
     selected: Sequence[str] | None = None,
+    inactive: Collection[str] | None = None,
     other_services: Collection[str] = (),
 ) -> None:
     """Remove a stack and show the progress. Raises ApiError if it does not exist.
 
     `scope` comes from `directory_scope`. If `timeout` is given, tasks are killed that many seconds after their stop signal.
     With `prompt`, the user has to confirm the deletion of the volumes. A development node keeps what is not in `project_services`.
-    The `other_services` stay, and those that are not `selected` can return to their anonymous volumes.
+    The `other_services` stay, and those that are not `selected` can return to their anonymous volumes. If `inactive` is given, no
+    other service that was removed earlier can.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
     body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
     if selected is not None:
         body["SelectedServices"] = [*selected]
+    if inactive is not None:
+        body["InactiveServices"] = sorted(inactive)
     if other_services:
         body["OtherServices"] = sorted(other_services)
     if project_services is not None:

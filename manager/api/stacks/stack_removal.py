@@ -45,6 +45,7 @@ from manager.stacks.volumes.kept_volumes import (
     describe_kept_stack_volumes,
 )
 from manager.stacks.volumes.volume_removal import request_anonymous_volume_removal
+from manager.state.volumes.removed_services import find_removed_services
 from manager.store.base import Change, StoreView
 from manager.validation import confinement
 from manager.validation.version_skew import check_managers_support
@@ -75,6 +76,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     - `volume_scope`: limits the removal of volumes to what Compose deletes for the client's files.
     - `other_services`: the compose keys of another project's services, which stay.
     - `selected_services`: the compose keys that the command selects. Others get their anonymous volumes back if they return.
+    - `inactive_services`: set by --remove-orphans, which also selects the services removed earlier, except for these compose keys.
     """
 
     services: list[str] | None = None
@@ -88,6 +90,7 @@ class StackRemovalRequest(EngineSpec, frozen=True, kw_only=True):
     volume_scope: VolumeScopeRequest | None = None
     other_services: list[str] = []
     selected_services: list[str] | None = None
+    inactive_services: list[str] | None = None
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
 
     @property
@@ -157,16 +160,19 @@ class StackRemovalApi(Endpoints):
         else:
             records = record_variable_scope(view, stack, self._context.vault)
         removed = _step_names(response["Steps"], "service")
-        records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(stack, body))]
+        records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(view, stack, body))]
         return [*changes, *records], response
 
 
-def _list_selected_names(stack: str, body: StackRemovalRequest) -> set[str] | None:
+def _list_selected_names(view: StoreView, stack: str, body: StackRemovalRequest) -> set[str] | None:
     """Return the services that start with new anonymous volumes after this removal, or None for all."""
     listed = None if body.services is None else {*body.services, *body.dependents}
     if body.selected_services is None:
         return listed
     selected = {cluster_service_name(stack, key) for key in body.selected_services}
+    if body.inactive_services is not None:
+        inactive = {cluster_service_name(stack, key) for key in body.inactive_services}
+        selected |= find_removed_services(view, stack).keys() - inactive
     return selected if listed is None else selected & listed
 
 
@@ -212,14 +218,13 @@ def _plan_whole_stack(view: StoreView, stack: str, body: StackRemovalRequest, re
         orphans = find_kept_orphans(view, stack, [*body.project_services, *foreign])
     others = find_other_services(view, stack, set(body.other_services)).keys() - {*foreign, *orphans}
     kept = [*foreign, *orphans, *others]
-    forgets_all = bool(kept) and not body.other_services  # another project can still roll back
 
     changes, steps = plan_stack_removal(
         view,
         stack,
         volumes=body.volumes,
         keep=kept,
-        forget=None if forgets_all else _list_selected_names(stack, body),
+        forget=_list_selected_names(view, stack, body),
         declared_volumes=body.declared_volumes,
         scope=body.scope,
         remove=remove,

@@ -1,4 +1,7 @@
-"""Records the services that `down` or `rm` removes outside its selection, so that they return with their anonymous volumes."""
+"""Records the services that `down` or `rm` removes outside its selection, so that they return with their anonymous volumes.
+
+The record also takes over the unselected services that a deploy has removed, whose containers Compose would still have.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,11 @@ from common.compose.runtime_policy import runtime_policy
 from common.model import ContainerSpec, Node, Service, StackVariables, Task
 from common.model.stack import RemovedService
 from manager.stacks.checkouts.former_sources import can_create_record
-from manager.stacks.revisions import find_stack
 from manager.stacks.services.removed_services import MAX_REMOVED_SERVICES, list_volume_creators
 from manager.stacks.services.renames import stack_services_by_id
 from manager.stacks.variables.variable_scope import find_variables_record
 from manager.stacks.variables.variables import create_variables_record
+from manager.state.volumes.removed_services import find_removed_services
 from manager.state.volumes.slot_pins import current_volumes
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
@@ -40,15 +43,20 @@ def _list_records(
     # This omits the services that an earlier removal is still stopping, whose records stay.
     services = [each for each in stack_services_by_id(view, stack).values() if each.spec.name in removed]
     outdated = {*selected, *(service.spec.name for service in services)}
-    if deployed := find_stack(view, stack):
-        outdated.update(record.name for record in deployed.removed_services)
-    records = [record for record in previous if record.name not in outdated]
+    earlier = (record for name, record in find_removed_services(view, stack).items() if name not in outdated)
+    records = [record for record in earlier if record in previous or _has_reported_volumes(view, record)]
 
     for service in services:
         name = service.spec.name
         if name not in selected and _has_anonymous_volumes(view, service):
             records.append(RemovedService(name=name, former_services=list_volume_creators(view, service)))
     return records[-MAX_REMOVED_SERVICES:]
+
+
+def _has_reported_volumes(view: StoreView, record: RemovedService) -> bool:
+    creators = dict(record.former_services)
+    reports = (node.description.current_anonymous_volumes for node in view.all(Node))
+    return any(volume.service_id in creators for report in reports for volume in report.values())
 
 
 def _has_anonymous_volumes(view: StoreView, service: Service) -> bool:

@@ -1,7 +1,7 @@
 """Remembers the services that deploys remove, so that a service that returns inherits their anonymous volumes.
 
 Volumes are labeled with the ID of the service that created them. The stack records those IDs when a deploy removes a service, and
-the deploy that creates the name again moves them to `Service.former_services`. `down` clears that record.
+the deploy that creates the name again moves them to `Service.former_services`. `down` forgets the services that it selects.
 
 `down` and `rm` record the services that they remove outside their selection, which Compose would have left. That record is stored with
 the stack's variables, because it must outlast the stack (manager/stacks/removal/unselected_services.py).

@@ -91,7 +91,8 @@ class DataSteps:
         result = self._shoal("down", "--volumes", file=self._file._replace(store=store))
         require(result.code == 0, "down-succeeds", result.output)
 
-        self._written.pop(IMAGE_VOLUME, None)
+        if self._file.cache != "none":  # an orphan keeps its volume
+            self._written.pop(IMAGE_VOLUME, None)
         if store == self._file.store == "volume":  # one with a custom name stays if the last deploy lacked it
             self._written.pop(NAMED_VOLUME, None)
         self._revisions.clear()

@@ -27,6 +27,7 @@ SEQUENCES = {
     "restored image volume": "data-up; set-storage cache none; data-rollback 0",
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
     "services outside the selection": "second-project down -v; finished-job orphan start; unselected-removal down",
+    "orphan returns after down": "data-up; set-storage cache none; data-down volume; set-storage cache volume",
     "stopped data store": "stopped-store",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
     "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
