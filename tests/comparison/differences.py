@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.comparison.history import NodeHistory
-from tests.comparison.limits import is_inexcusable
+from tests.comparison.limits import is_inexcusable, is_reset_without_files
 from tests.comparison.mismatches import Check
 from tests.comparison.project import RESTORE_JOB
 
@@ -169,6 +169,16 @@ def removed_service_holds_no_volume(check: Check, node: NodeHistory) -> bool:
     if check.shoal or f"Volume {volume} Removing" not in " ".join(node.docker_result.output.split()):
         return False
     return node.docker_now.volume_users[volume].isdisjoint(node.before.services)
+
+
+def reset_deletes_detached_volume(check: Check, node: NodeHistory) -> bool:
+    token = node.tokens[check.token]
+    return not check.shoal and token.is_anonymous and is_reset_without_files(token, node)
+
+
+def reset_keeps_undeployed_volume(check: Check, node: NodeHistory) -> bool:
+    token = node.tokens[check.token]
+    return bool(check.shoal) and is_reset_without_files(token, node) and not node.list_volume_users(token.source)
 
 
 def finished_job_holds_no_volume(check: Check, node: NodeHistory) -> bool:
@@ -369,6 +379,18 @@ DIFFERENCES = (
         ("stored data",),
         "stacks.md",
         "An inactive service that has exited does not protect a volume that an enabled service mounts too.",
+    ),
+    Difference(
+        reset_deletes_detached_volume,
+        ("stored data",),
+        "stacks.md",
+        "all its anonymous volumes, including detached ones",
+    ),
+    Difference(
+        reset_keeps_undeployed_volume,
+        ("stored data",),
+        "stacks.md",
+        "It deletes the named volumes of the deployed stack",
     ),
     Difference(
         attached_volume_is_deleted,

@@ -3,7 +3,7 @@
 import re
 
 from tests.comparison.command import split_service_name
-from tests.comparison.history import NodeHistory
+from tests.comparison.history import NodeHistory, Token
 from tests.comparison.mismatches import Check
 
 
@@ -21,9 +21,20 @@ def is_inexcusable(check: Check, node: NodeHistory) -> bool:
 def _is_deleted_on_request(name: str, node: NodeHistory) -> bool:
     """Return whether -v has applied to an enabled service that mounts the token's volume."""
     token = node.tokens[name]
+    if is_reset_without_files(token, node):
+        return True
     if token.is_anonymous:
         return token.is_discarded
     return "-v" in node.command.flags and token.source in node.command.volumes
+
+
+def is_reset_without_files(token: Token, node: NodeHistory) -> bool:
+    """`-p STACK down -v` enables every service of the stack, and covers the volumes of their earlier mounts too."""
+    command = node.command
+    is_reset = command.verb == "down" and "-v" in command.flags and command.ignores_files and not command.named
+    return is_reset and (
+        command.is_in_project(token.service) or node.before.volume_owners.get(token.source) == command.project
+    )
 
 
 def _has_stopped(check: Check, node: NodeHistory) -> bool:
