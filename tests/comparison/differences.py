@@ -77,6 +77,10 @@ def wait_ignores_undeployed_service(check: Check, node: NodeHistory) -> bool:
     return command.verb == "start" and "--wait" in command.flags and bool(undeployed) and check.shoal == 0
 
 
+def wait_accepts_finished_job(check: Check, node: NodeHistory) -> bool:
+    return "--wait" in node.command.flags and check.shoal == 0 and "exited (0)" in node.docker_result.output
+
+
 def run_keeps_deployed_dependency(check: Check, node: NodeHistory) -> bool:
     deployed = node.command.dependencies & node.before.services
     return node.is_remote and node.command.verb == "run" and check.service in deployed
@@ -315,6 +319,12 @@ DIFFERENCES = (
         "`--wait` ignores other undeployed services.",
     ),
     Difference(
+        wait_accepts_finished_job,
+        ("exit code",),
+        "compose-commands.md",
+        "`--wait` accepts a service that exits with 0.",
+    ),
+    Difference(
         run_keeps_deployed_dependency,
         ("image", "environment", "mount", "visible data"),
         "compose-commands.md",
@@ -431,6 +441,9 @@ def _find_earlier_cause(check: Check, node: NodeHistory) -> str:
         is_stored_on_one_side = Check("stored data", bool(check.docker), bool(check.shoal), token=check.token)
         if is_stored_on_one_side in node.accepted:
             return node.accepted[is_stored_on_one_side]
+    if node.command.verb in ("prune", "volume rm") and check.aspect in ("exit code", "stored data"):
+        [volume] = [node.tokens[check.token].source] if check.token else node.command.volumes
+        return max((node.diverged.get(user, "") for user in node.now.volume_users[volume]), default="")
     if check.aspect == "intact data":  # only Docker still had the job, or had it with this volume
         return node.diverged.get(f"{node.command.project}_{RESTORE_JOB}", "")
     if check.aspect == "exit code" and node.command.verb in ("start", "restart"):

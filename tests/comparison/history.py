@@ -68,7 +68,9 @@ class NodeHistory:
             if result.code == 0 and not is_skipped and command.is_in_project(token.service):
                 token.later_commands.append(command)
                 token.is_discarded |= (
-                    "-v" in command.flags and token.service in command.selected and self.was_attached(name)
+                    "-v" in command.flags
+                    and token.service in command.selected & command.defined
+                    and self.was_attached(name)
                 )
         self.diverged = {service: name for service, name in self.diverged.items() if not self.has_deployed(service)}
 

@@ -17,5 +17,6 @@ SELECTION_ERRORS = {  # with the aspect that differed
     f"{_RESTORE}; compose restart; compose down -v": "intact data",
     "compose up -d; write; compose -f compose.monitoring.yaml up -d; compose -f compose.monitoring.yaml down -v": "state",
     f"{_INACTIVE_STORE}; prune; compose --profile debug up -d": "stored data",
+    "compose up -d; write; edit drop db; compose up -d; compose down; prune; edit restore; compose up -d": "stored data",
     "compose up -d db; switch; edit mount db /data data; compose up -d db; write; compose down; compose down -v": "stored data",
 }
