@@ -82,9 +82,11 @@ def find_services_to_start(session: CliSession, names: Sequence[str]) -> list[Se
 
 
 def find_services_to_stop(session: CliSession, names: Sequence[str]) -> list[Service]:
-    if names:
-        return find_project_services(session, names, skip_undeployed=True)
-    return create_selector(session).select_to_stop()
+    if not names:
+        return create_selector(session).select_to_stop()
+    services = find_project_services(session, names, skip_undeployed=True)
+    create_selector(session).report_orphans(services)
+    return services
 
 
 def create_selector(session: CliSession, loader: ProjectLoader | None = None) -> ServiceSelector:

@@ -63,6 +63,16 @@ class ServiceSelector:
             echo(describe_unselected(unselected), err=True)
         return services
 
+    def report_orphans(self, named: Sequence[Service]) -> None:
+        """Name the services that the files lack, for which Compose would fail."""
+        if not self._loader.has_files:
+            return
+        keys = self._services.keys() & map(compose_service_name, named)
+        with suppress(CliError):
+            keys -= self._loader.read_service_names()  # this usually avoids loading the project
+        if keys and (orphans := keys - self._project.enabled - self._project.inactive):
+            echo(describe_unselected(orphans), err=True)
+
     def list_selected_keys(self, *, remove_orphans: bool = False) -> list[str] | None:
         """Return the services that Compose would remove, whether or not they are deployed. None stands for all."""
         if not self._loader.has_files:

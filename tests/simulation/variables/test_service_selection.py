@@ -177,3 +177,8 @@ def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
     run(laptop, "compose -p green stop")
     run(laptop, "compose -p shop start")
     assert "already writes to volume rows" in laptop.shoal("compose -p green start", code=1)
+
+
+def test_stop_reports_a_named_service_that_the_files_lack(shop: Checkout) -> None:
+    assert "do not enable" not in run(shop, "compose stop web")
+    assert "do not enable: db" in run(shop, "compose -f second.yaml stop db")
