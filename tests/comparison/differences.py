@@ -132,11 +132,7 @@ def detached_volume_returns(check: Check, node: NodeHistory) -> bool:
 
 
 def removed_service_starts_empty(check: Check, node: NodeHistory) -> bool:
-    token = node.tokens[check.token]
-    if check.shoal or not token.is_anonymous or not token.has_outlived_service or node.was_attached(check.token):
-        return False
-    commands = [command for command in token.later_commands if token.service in command.selected | command.dependencies]
-    return any(command.verb in ("down", "rm") or "-V" in command.flags for command in commands)
+    return not check.shoal and node.tokens[check.token].is_released and not node.was_attached(check.token)
 
 
 def other_anonymous_volume_is_kept(check: Check, node: NodeHistory) -> bool:

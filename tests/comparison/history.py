@@ -23,6 +23,14 @@ class Token:
     def is_anonymous(self) -> bool:
         return self.source == "anonymous"
 
+    @property
+    def is_released(self) -> bool:
+        """Return whether a command that selected the service has removed or renewed it, while Docker kept it."""
+        if not self.is_anonymous or not self.has_outlived_service:
+            return False
+        commands = [each for each in self.later_commands if self.service in each.selected | each.dependencies]
+        return any(command.verb in ("down", "rm") or "-V" in command.flags for command in commands)
+
 
 @dataclass
 class NodeHistory:
@@ -104,6 +112,10 @@ class NodeHistory:
         on_docker = self.docker_before.list_roots(service) & self.docker_now.list_roots(service)
         on_node = self.before.list_roots(service) & self.now.list_roots(service)
         return len(on_docker), len(on_node)
+
+    def has_released_data(self) -> bool:
+        """Return whether the user has given up an anonymous volume here that Docker may still use, as by `rm ORPHAN`."""
+        return any(token.is_released and token.service in self.docker_now.services for token in self.tokens.values())
 
     def list_differing_services(self) -> set[str]:
         """Return the services whose existence or mounts an accepted difference has changed."""

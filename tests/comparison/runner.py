@@ -167,8 +167,9 @@ class SequenceRunner:
 
     def do_prune(self, *flags: str) -> None:
         """Run `volume prune`, optionally with -a."""
-        if flags and any(map(self._is_used_only_on_docker, self._expected.volume_users)):
-            self._counts["skipped: prune -a"] += 1
+        has_freed_volume = any(map(self._is_used_only_on_docker, self._expected.volume_users))
+        if (flags and has_freed_volume) or any(node.has_released_data() for node in self._nodes.values()):
+            self._counts[" ".join(["skipped: prune", *flags])] += 1
             return
 
         self._counts[" ".join(["step: prune", *flags])] += 1
