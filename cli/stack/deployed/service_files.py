@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path, PureWindowsPath
 from typing import TYPE_CHECKING, Any
 
 from cli.compose.find import ComposeProject
 from cli.stack.checkout.repository import locate_in_repository
+from common.fs.local_git import find_work_tree
 from common.service_selection import ProjectFacts, ServiceFacts
 
 if TYPE_CHECKING:
@@ -41,21 +43,42 @@ def describe_service_files(
         return [ServiceFacts(key) for key in keys]
 
     origins = {} if is_followed else summary.get("Directories", {})
-    separate = {origin for origin in set(origins.values()) if _is_separate_directory(origin, directory)}
+    names = {key: _list_compose_files(recorded, key) for key in keys}
+    bases = {}
+    for origin in set(origins.values()):
+        deployed_names = {name for key in names if origins.get(key) == origin for name in names[key]}
+        bases[origin] = _locate_directory(origin, directory, deployed_names)
 
     services = []
-    for key in keys:
-        base = origins[key] if origins.get(key) in separate else directory
-        sources = recorded.get(f"services.{key}", {}).get("Sources", ())
-        names = (source.get("File", "") for source in sources if source["Kind"] == "compose")
-        files = frozenset(os.path.realpath(os.path.join(base, name)) for name in names)
+    for key in names:
+        base = bases.get(origins.get(key, ""), directory)
+        files = frozenset(os.path.realpath(os.path.join(base, name)) for name in names[key])
         services.append(ServiceFacts(key, files, has_existing_file=any(map(os.path.isfile, files))))
     return services
 
 
-def _is_separate_directory(origin: str, directory: str) -> bool:
-    """Return whether `origin` has files of its own. If it is missing or is another clone, `directory` stands in for it."""
-    if origin == directory or not os.path.isdir(origin):
-        return False
+def _list_compose_files(recorded: RecordedObjects, key: str) -> list[str]:
+    sources = recorded.get(f"services.{key}", {}).get("Sources", ())
+    return [source.get("File", "") for source in sources if source["Kind"] == "compose"]
+
+
+def _locate_directory(origin: str, directory: str, names: Collection[str]) -> str:
+    """Return the local directory that stands for `origin`, from which the files `names` were deployed."""
+    if origin == directory:
+        return directory
+    if not os.path.isdir(origin):
+        return _find_in_checkout(origin, directory, names)
     location = locate_in_repository(directory)
-    return location is None or location != locate_in_repository(origin)
+    is_clone = location is not None and location == locate_in_repository(origin)
+    return directory if is_clone else origin
+
+
+def _find_in_checkout(origin: str, directory: str, names: Collection[str]) -> str:
+    """Match the longest ending of another machine's path, such as `monitoring` in /ci/shop/monitoring."""
+    root = find_work_tree(Path(directory).resolve()) or directory
+    parts = PureWindowsPath(origin).parts[1:]  # accepts both separators
+    for start in range(len(parts) + 1):
+        candidate = os.path.join(root, *parts[start:])
+        if any(os.path.isfile(os.path.join(candidate, name)) for name in names):
+            return candidate
+    return directory

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import re
+from collections.abc import Collection, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -11,12 +12,13 @@ from common.model import ContainerSpec, Service, ServiceSpec
 from common.service_selection import describe_other_project
 from common.specs.bind_mounts import writable_host_paths
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.state.services.software import is_data_store
+from manager.state.services.software import are_data_store_servers, is_data_store
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, port_key
 from manager.validation.web import have_conflicting_routes
 
-_PATHS_WITHOUT_DATA = ("/etc/", "/run/", "/var/run/", "/tmp/")  # clients share settings and sockets there
+_PATHS_WITHOUT_DATA = ("/etc/", "/run/", "/var/run/", "/tmp/", "/docker-entrypoint-initdb.d/")
+_DATA_DIRECTORY = re.compile(r"^/var/lib/|data(/|$)")
 
 
 def find_other_services(view: StoreView, stack: str, keys: Collection[str]) -> dict[str, ServiceSpec]:
@@ -39,6 +41,8 @@ def keep_other_project(view: StoreView, prepared: PreparedDeployment) -> Prepare
         return prepared
 
     notes = [*deployment.notes, describe_other_project(kept)]
+    for key in kept:
+        notes += _describe_shared_data(prepared.services, key, others[key])
     return prepared._replace(deployment=replace(deployment, inactive=[*deployment.inactive, *kept], notes=notes))
 
 
@@ -52,12 +56,32 @@ def _list_ports(spec: ServiceSpec) -> set[str]:
 
 
 def _takes_over_data(new: ServiceSpec, old: ServiceSpec) -> bool:
-    """Return whether `new` would be a second server on a data store's files. A backup tool mounts them read-only or elsewhere."""
-    if not is_data_store(old):
+    """Return whether `new` is certainly a second server on a data store's files.
+
+    A backup tool can have the same image and mounts, and a standby server can share an archive.
+    """
+    if not are_data_store_servers(new, old):
         return False
-    ours = _find_data_mounts(new)
-    theirs = _find_data_mounts(old)
-    return any(is_data_store(new) or ours[source] == theirs[source] for source in ours.keys() & theirs.keys())
+    sources = _find_data_directories(old).keys()
+    return bool(sources) and sources <= _find_data_mounts(new).keys()
+
+
+def _describe_shared_data(services: Mapping[str, ServiceSpec], key: str, store: ServiceSpec) -> Iterator[str]:
+    """Warn about each service that may be either a tool or a second server."""
+    if not is_data_store(store):
+        return
+    for name, spec in services.items():
+        if _find_data_directories(store).items() & _find_data_mounts(spec).items():
+            yield (
+                f"{name} can write to the files of {key}, which stays: "
+                f"if both are servers, stop one with `shoal stop {store.name}`, or they can corrupt the data"
+            )
+
+
+def _find_data_directories(store: ServiceSpec) -> dict[str, str]:
+    """Omit mounts such as /backups, if another one has a conventional path for data."""
+    mounts = _find_data_mounts(store)
+    return {source: target for source, target in mounts.items() if _DATA_DIRECTORY.search(target)} or mounts
 
 
 def _find_data_mounts(spec: ServiceSpec) -> dict[str, str]:

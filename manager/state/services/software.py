@@ -46,6 +46,21 @@ def is_data_store(spec: ServiceSpec) -> bool:
     return _image_name(spec) in DATA_STORE_IMAGES or _publishes_only_data_ports(spec)
 
 
+def are_data_store_servers(first: ServiceSpec, second: ServiceSpec) -> bool:
+    """Return whether both run a data store itself, instead of a tool from its image, such as pg_dump."""
+    if not (is_data_store(first) and is_data_store(second)):
+        return False
+    return _command(first) == _command(second) or (_has_server_command(first) and _has_server_command(second))
+
+
+def _has_server_command(spec: ServiceSpec) -> bool:
+    first_word = _command(spec).partition(" ")[0]
+    if not first_word or first_word.startswith("-"):
+        return True
+    executable = first_word.rpartition("/")[2]
+    return any(executable in (name, f"{name}d", f"{name}-server") for name in DATA_STORE_IMAGES)
+
+
 def _publishes_only_data_ports(spec: ServiceSpec) -> bool:
     ports = {port.target_port for port in spec.endpoint_spec.ports} if spec.endpoint_spec else set()
     if not ports or not ports <= DATA_STORE_PORTS:

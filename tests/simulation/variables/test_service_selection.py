@@ -1,5 +1,8 @@
 """Tests which services the commands cover: finished jobs, a second project in the stack, and a stopped data store."""
 
+import shutil
+import subprocess
+
 import pytest
 from msgspec.structs import replace
 
@@ -119,7 +122,8 @@ def test_clone_knows_both_projects_and_its_missing_override_still_stops_it(shop:
         ("image: app, ports: ['8080:80']", "web"),
         ("image: app, x-shoal: {web: 'shop.test:80'}", "web"),
         ("image: postgres, volumes: ['rows:/elsewhere']", "db"),
-        ("image: app, volumes: ['rows:/rows']", "db"),
+        ("image: postgres, command: postgres -N 5, volumes: ['rows:/rows']", "db"),
+        ("image: postgres, command: pg_dump -U postgres, volumes: ['rows:/rows']", ""),
         ("image: app, volumes: ['rows:/backup', 'socket:/run/db']", ""),
     ],
 )
@@ -128,6 +132,40 @@ def test_second_project_replaces_only_what_it_takes_over(shop: Checkout, setting
     output = run(shop, "up -d -f second.yaml")
     assert started(shop) == {*ENABLED, "extra"} - {replaced}
     assert (f"removing services that are not in the compose files: {replaced}" in output) == bool(replaced)
+
+
+def test_unknown_writer_gets_a_warning_and_replaces_nothing(shop: Checkout) -> None:
+    write_second_file(shop, "image: app, volumes: ['rows:/rows']")
+    assert "extra can write to the files of db" in run(shop, "up -d -f second.yaml")
+    assert "db" in started(shop)
+
+
+@pytest.mark.parametrize(("mount", "remaining"), [("socket:/backups", {"db", "extra"}), ("rows:/data", {"extra"})])
+def test_only_the_data_directory_is_taken_over(laptop: Checkout, mount: str, remaining: set[str]) -> None:
+    database = "{image: postgres, volumes: ['rows:/data', 'socket:/backups']}"
+    laptop.write({"compose.yaml": f"services: {{db: {database}}}\nvolumes: {{rows: , socket: }}"})
+    write_second_file(laptop, f"image: postgres, volumes: ['{mount}']")
+    run(laptop, "up -d")
+    run(laptop, "up -d -f second.yaml")
+    assert started(laptop) == remaining
+
+
+@pytest.mark.parametrize(("first", "second"), [(".", "monitoring"), ("monitoring", ".")])
+def test_project_from_another_machines_directory_stays(
+    laptop: Checkout, clone: Checkout, first: str, second: str
+) -> None:
+    for checkout in (laptop, clone):
+        subprocess.run(["git", "init", "-q"], cwd=checkout.directory, check=True)
+        (checkout.directory / "monitoring").mkdir()
+        checkout.write({"compose.yaml": "services: {web: {image: app}}"})
+        checkout.write({"monitoring/compose.yaml": "{name: shop, services: {metrics: {image: app}}}"})
+    run(laptop, f"up -d -f {first}/compose.yaml")
+    shutil.rmtree(laptop.directory)
+
+    run(clone, f"up -d -f {second}/compose.yaml")
+    assert started(clone) == {"web", "metrics"}
+    run(clone, f"down -f {second}/compose.yaml")
+    assert len(started(clone)) == 1
 
 
 def test_project_whose_file_was_deleted_is_replaced(shop: Checkout) -> None:
