@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from common.text.git_addresses import is_scp_address
+
 WHOLE_CONTEXT = "."
 _COMMENT_OR_BLANK_LINE = re.compile(r"^[ \t]*(#.*)?\r?\n", re.MULTILINE)
 _LINE_CONTINUATION = re.compile(r"\\[ \t]*\r?\n")
@@ -63,6 +65,21 @@ def scan_dockerfile(
         if keyword == "FROM":
             stages.update(word.lower() for word in words[2:3])
     return DockerfileReferences(images, [*map(_normalize_path, paths)])
+
+
+def may_download(text: str, build_args: Mapping[str, str | None]) -> bool:
+    """Return whether an ADD has a URL or a Git address, or a source that starts with a variable of unknown value."""
+    variables: dict[str, str] = {}
+    for keyword, _, words in _split_instructions(text):
+        if keyword == "ARG":
+            _declare_variables(words, {**_select_inherited(words, variables), **build_args}, variables)
+        elif keyword == "ENV":
+            _declare_variables(words, {}, variables)
+        elif keyword == "ADD":
+            sources = [source.strip("\"'") for source in _expand_known(words[:-1], variables)]
+            if any(source.startswith("$") or "://" in source or is_scp_address(source) for source in sources):
+                return True
+    return False
 
 
 def _declare_variables(words: list[str], build_args: Mapping[str, str | None], variables: dict[str, str]) -> None:

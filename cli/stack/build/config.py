@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from cli.api.errors import CliError
 from cli.build.directory import BuildContextDirectory
-from cli.build.dockerfile_scan import DockerfileReferences, scan_dockerfile
+from cli.build.dockerfile_scan import DockerfileReferences, may_download, scan_dockerfile
 from cli.build.named_contexts import IMAGE_CONTEXT_PREFIX
 from cli.build.request import BuildSources
 from cli.build.ssh_agents import SshAgent
@@ -74,12 +74,19 @@ class ServiceImageBuild(NamedTuple):
 
     def scan_dockerfile(self, *, expands_paths: bool = False) -> DockerfileReferences:
         """Return what the Dockerfile refers to. One that is remote, or that the build will report as unreadable, refers to nothing."""
+        return scan_dockerfile(
+            self._read_dockerfile(), json.loads(self.query["buildargs"]), expands_paths=expands_paths
+        )
+
+    def may_download(self) -> bool:
+        return may_download(self._read_dockerfile(), json.loads(self.query["buildargs"]))
+
+    def _read_dockerfile(self) -> str:
         text = self.sources.inline_dockerfile or b""
         if not text and is_local_build_context(self.sources.location):
             with suppress(CliError):
                 text = BuildContextDirectory(self.sources.location, self.sources.dockerfile).read_dockerfile()
-        build_args = json.loads(self.query["buildargs"])
-        return scan_dockerfile(text.decode(errors="replace"), build_args, expands_paths=expands_paths)
+        return text.decode(errors="replace")
 
     def with_context_images(self, images: Mapping[str, str]) -> ServiceImageBuild:
         """Return a copy with each "service:NAME" context replaced by that service's image from `images`."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import re
 import stat
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
@@ -29,10 +28,8 @@ from cli.stack.build.config import ServiceImageBuild
 from common.compose.build_contexts import SERVICE_PREFIX, is_local_build_context
 from common.compose.variables import COMMIT_VARIABLE
 from common.fs.file_tree import TreeEntry
-from common.text.git_addresses import is_scp_address
 
 _IMAGE_SETTINGS = ("target", "labels", "buildargs", "platform", "networkmode", "extrahosts", "t")
-_URL_SOURCE = re.compile(r"\w+:/")  # the scan collapses the two slashes of a URL
 
 
 class ContextScope(StrEnum):
@@ -102,7 +99,7 @@ class BuildInputs:
         build = self._builds[name]
         if _parse_scope(record) is None or build.query.get("nocache") or build.query.get("pull"):
             return False
-        if any(_URL_SOURCE.match(path) or is_scp_address(path) for path in build.scan_dockerfile().paths):
+        if build.may_download():
             return False
         return all(
             location.startswith((SERVICE_PREFIX, IMAGE_CONTEXT_PREFIX)) or is_local_build_context(location)

@@ -32,6 +32,8 @@ CORRECTIONS: dict[str, Correction] = {
     "seeded-reset": Correction("Resets", wrong="rows", right="empty"),
     "stopped-database": Correction("Stopped data store", wrong="stopped", right="running"),
     "stale-import": Correction("Build cache", wrong="old", right="new"),
+    "variable-download": Correction("Downloads with variables", wrong="old", right="new"),
+    "excluded-parent": Correction("Modes and variables in builds", wrong="755 unset", right="750 set"),
     "excluded-file": Correction("BuildKit's results", wrong="code password", right="code"),
     "preview-commit": Correction("Commit of a preview", wrong="rolled back", right="serving"),
     "setup-with-failing-daemon": Correction("Failed setup", wrong="0 Shoal is running", right="1 the daemon exits"),

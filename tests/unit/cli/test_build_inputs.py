@@ -10,7 +10,7 @@ import pytest
 
 from cli.build.context_tree import scan_contexts
 from cli.build.directory import TAR_END, BuildContextDirectory
-from cli.build.dockerfile_scan import scan_dockerfile
+from cli.build.dockerfile_scan import may_download, scan_dockerfile
 from cli.compose.find import ComposeProjectOptions, load_compose_project
 from cli.stack.build.checkout_digest import digest_build_inputs
 from cli.stack.build.config import ServiceImageBuild, plan_builds
@@ -141,3 +141,19 @@ def test_excluded_parent_keeps_its_mode_without_changing_the_record(project: Pat
     modes = {entry.name: entry.mode & 0o777 for entry in scan_contexts(directory, {}).files.entries}
     assert modes["context/src"] == 0o750
     assert create_record() == before
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ('ADD "https://example.com/$VERSION/tool" /', True),
+        ("ADD git@example.com:tool.git /", True),
+        ("ARG GIVEN=local\nADD ${GIVEN}/tool /", True),
+        ("ENV URL=https://example.com\nADD $URL/tool /", True),
+        ("ADD $FROM_BASE_IMAGE /", True),
+        ("ARG JAR=app.jar\nFROM a\nARG JAR\nADD $JAR dist/$TARGETARCH $HOME", False),
+        ("COPY $UNKNOWN /", False),
+    ],
+)
+def test_download_is_found_despite_quotes_and_variables(text: str, expected: bool) -> None:
+    assert may_download(text, {"GIVEN": "https://example.com"}) == expected
