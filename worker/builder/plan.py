@@ -155,8 +155,8 @@ def _make_stage(
         raise dockerfile_parse_error(
             start.line, f"base name ({start.image}) expands to {image!r}: set its variable with an ARG before FROM"
         )
-    if start.name in contexts and image not in contexts:
-        # The context replaces the stage. `FROM app AS app` extends it instead: `shoal up` passes other services' images this way.
+    if start.name in contexts and start.name not in (image, *_list_used_images(earlier)):
+        # The context replaces the stage, unless the name also means an image: `shoal up` passes other services' images as contexts.
         image = start.name
         rest = []
     base_stage = (
@@ -176,6 +176,15 @@ def _make_stage(
         number=number, name=start.name, base=base, platform=platform, from_instruction=start,
         instructions=tuple(rest), dependencies=tuple(sorted(needs)),
     )  # fmt: skip
+
+
+def _list_used_images(stages: Sequence[BuildStage]) -> Iterator[str]:
+    """Yield the names in the stages' FROM and `--from`, which cannot refer to a later stage."""
+    for stage in stages:
+        if isinstance(stage.base, str):
+            yield stage.base
+        for origin, _ in from_flag_values(stage.instructions):
+            yield origin
 
 
 def from_flag_values(instructions: Sequence[Instruction]) -> Iterator[tuple[str, int]]:

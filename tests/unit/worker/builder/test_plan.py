@@ -69,3 +69,18 @@ def test_invalid_targets_and_from_lines_are_rejected() -> None:
 
 def test_unused_build_args_are_detected() -> None:
     assert plan("FROM a\nARG used\n", used="1", other="2").unused_args == ("other",)
+
+
+@pytest.mark.parametrize(
+    ("start", "keeps_steps"),
+    [
+        ("FROM alpine AS app", False),
+        ("FROM other AS app", False),
+        ("FROM app AS app", True),
+        ("FROM app AS build\nFROM build AS app", True),
+        ("FROM alpine AS build\nCOPY --from=app /a /a\nFROM build AS app", True),
+    ],
+)
+def test_context_replaces_a_stage_unless_its_name_is_also_an_image(start: str, keeps_steps: bool) -> None:
+    planned = make_build_plan(parse_dockerfile(f"{start}\nRUN make"), "", {}, {}, ("app", "other"))
+    assert bool(planned.target.instructions) is keeps_steps
