@@ -200,7 +200,10 @@ class BuildStageRunner:
 
     def _replay_step(self, reporter: BuildStepReporter, step: StepIdentity) -> None:
         snapshots = self.build.components.snapshots
-        snapshot = snapshots.find(self.build.cache_key(step.kind, self.identity, *step.inputs))
+        key = self.build.cache_key(step.kind, self.identity, *step.inputs)
+        snapshot = snapshots.find(key)
+        for chain in self._cache_from.list_chains_without_key():
+            snapshot = snapshot or snapshots.find(self.build.cache_key("imported", key, chain))
         if snapshot is None:
             raise NotFound("the step is not in the previous release's cache")
         reporter.report_cached()

@@ -477,6 +477,7 @@ def _parse_build_request(request: web.Request) -> BuildRequest:
         shm_size=http.query_int(request, "shmsize") or 0,
         squash=http.query_bool(request, "squash"),
         collectible=http.query_bool(request, "collectible"),
+        is_for_service="collectible" in query,  # only the builds of services send it, even if it is false
     )
 
 
