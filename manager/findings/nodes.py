@@ -70,7 +70,7 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
         yield Finding(Kind.FIREWALL, WARNING, node_name(node), text, f"run `{SETUP_COMMAND}` there as root")
     if error := node.description.forwarding_error:
         text = f"this node cannot restore a sysctl that the traffic of containers needs ({error})"
-        hint = "make /proc/sys writable for shoald, or undo the change in /etc/sysctl.d and run `sysctl --system`"
+        hint = "if nothing else needs the change, undo it on that node with `sysctl -w`, and in /etc/sysctl.d"
         yield Finding(Kind.FIREWALL, WARNING, node_name(node), text, hint)
     if error := node.description.health_port_error:
         hint = "free the port on that node, or choose another one with `shoal web update --health-port PORT`"

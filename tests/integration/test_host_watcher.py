@@ -63,6 +63,24 @@ async def test_forwarding_is_restored_for_the_ip_versions_in_use() -> None:
             assert (await call_greeter(sandbox.path, node.host.outside_address6))[0] == "far"
 
 
+async def test_bridge_filtering_is_only_reported_while_another_bridge_is_in_use() -> None:
+    filtering = "net.bridge.bridge-nf-call-iptables"
+    if not Path("/proc/sys/net/bridge").exists():
+        pytest.skip("br_netfilter is not loaded")
+
+    async with network_testbed() as node:
+        await node.open("task")
+        on_host(node, "ip link add cni0 type bridge")
+        on_host(node, "ip link add pod master cni0 type veth peer name pod-peer")
+        on_host(node, f"sysctl {filtering}=1 net.ipv4.ip_forward=0")
+        assert "bridge cni0" in (await check(node)).forwarding_error
+        assert on_host(node, f"sysctl -n {filtering} net.ipv4.ip_forward").split() == ["1", "1"]
+
+        on_host(node, "ip link delete pod")
+        assert await check(node) == NodeDescription()
+        assert on_host(node, f"sysctl -n {filtering}") == "0"
+
+
 async def test_read_only_sysctl_is_reported_until_it_is_restored(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path, _: str) -> None:
         raise OSError(errno.EROFS, "Read-only file system", str(path))

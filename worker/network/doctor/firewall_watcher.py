@@ -26,6 +26,7 @@ from common.settings import DaemonSettings
 from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
 from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_networks, read_host_ruleset
 from worker.network.firewall.firewall import Firewall
+from worker.network.kernel.links import enable_ip_forwarding
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft_monitor import RulesetMonitor
 from worker.network.model.catalog import NetworkCatalog
@@ -133,8 +134,9 @@ class HostFirewallWatcher:
         has_legacy_rules = _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text()
         self._next_sync = time.monotonic() + (_RETRY_INTERVAL if has_legacy_rules else SCAN_PERIOD)
 
-        # After a flush, isolation must be restored before forwarding is allowed.
+        # Docker changes the bridge sysctls when it starts. After a flush, isolation must be restored before forwarding is allowed.
         if self._synced and inputs.chains != self._synced.chains:
+            await self._threads.run(partial(enable_ip_forwarding, ipv6=False))
             await self._doctor.repair_host_tables()
         self._synced = inputs
 

@@ -69,7 +69,10 @@ class HostNetworkWatcher:
             await self.check()
 
     async def check(self) -> None:
-        await self._restore_forwarding()
+        error = await self._restore_forwarding()
+        if error and error != self._forwarding_error:
+            log.error("failed to restore forwarding", error=error)
+        self._forwarding_error = error
 
         problem = await self._follow_underlay()
         # One failure may only be a race with a container's start, or a DHCP renewal.
@@ -79,19 +82,16 @@ class HostNetworkWatcher:
         self._underlay_error = confirmed
         self._last_problem = problem
 
-    async def _restore_forwarding(self) -> None:
+    async def _restore_forwarding(self) -> str:
+        """Return why a sysctl keeps the wrong value, or ""."""
         ipv6 = any(network.index and network.has_ipv6 for network in list_routed_networks(self.catalog))
+        changed = links.list_changed_sysctls()
+        if not changed and not ipv6:  # the switch to a thread costs more than this check
+            return ""
         try:
-            restored = await self.threads.run(partial(links.enable_ip_forwarding, ipv6=ipv6))
+            return await self.threads.run(partial(_restore_sysctls, changed, ipv6=ipv6))
         except OSError as error:
-            if not self._forwarding_error:
-                log.error("failed to restore forwarding", error=str(error))
-            self._forwarding_error = f"{error.filename}: {error.strerror}"
-            return
-
-        self._forwarding_error = ""
-        if restored:
-            log.warning("restored sysctls that another process changed", sysctls=restored)
+            return f"{error.filename}: {error.strerror}"
 
     async def _follow_underlay(self) -> str:
         """Adapt the overlay networks if the underlay has changed. Return what prevents that, with its remedy, or ""."""
@@ -138,6 +138,22 @@ class HostNetworkWatcher:
                     "run `shoal network doctor --repair`"
                 )
         return problem
+
+
+def _restore_sysctls(changed: list[str], *, ipv6: bool) -> str:
+    """Restore the forwarding sysctls, and describe one that is left to the administrator.
+
+    The bridge sysctls apply to all bridges. Kubernetes' services, Docker's `icc=false` and the firewalls of virtual machines need them.
+    """
+    problem = ""
+    shared = [name for name in changed if name in links.BRIDGE_SYSCTLS]
+    if shared and (bridge := links.find_foreign_bridge()):
+        problem = f"{shared[0].replace('/', '.')} is enabled, and the owner of bridge {bridge} may depend on that"
+        changed = [name for name in changed if name not in shared]
+
+    if restored := links.enable_ip_forwarding(ipv6=ipv6, names=changed):
+        log.warning("restored sysctls that another process changed", sysctls=restored)
+    return problem
 
 
 def _read_underlay(address: str) -> _Underlay:

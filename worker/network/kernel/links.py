@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import socket
+from collections.abc import Iterable
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
@@ -25,9 +26,8 @@ _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
 
 # Sysctls that the daemon's namespace needs to forward container traffic. Bridged packets must bypass the IP firewall. The bridge
 # sysctls exist only if br_netfilter is loaded.
-FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"} | {
-    f"net/bridge/bridge-nf-call-{kind}": "0" for kind in ("iptables", "ip6tables", "arptables")
-}
+BRIDGE_SYSCTLS = {f"net/bridge/bridge-nf-call-{kind}": "0" for kind in ("iptables", "ip6tables", "arptables")}
+FORWARDING_SYSCTLS = {"net/ipv4/ip_forward": "1"} | BRIDGE_SYSCTLS
 
 
 def host_netns_path() -> Path:
@@ -35,13 +35,32 @@ def host_netns_path() -> Path:
     return Path(f"/proc/{os.getpid()}/ns/net")
 
 
-def enable_ip_forwarding(*, ipv6: bool) -> list[str]:
-    """Set the forwarding sysctls, and return the names of those that had another value."""
+def list_changed_sysctls(names: Iterable[str] = FORWARDING_SYSCTLS) -> list[str]:
+    """Return the names of the FORWARDING_SYSCTLS that have another value. This takes no kernel lock, so it needs no thread."""
     changed = []
-    for name, value in FORWARDING_SYSCTLS.items():
+    for name in names:
         with suppress(FileNotFoundError):
-            if set_sysctl(name, value):
+            if read_sysctl(name) != FORWARDING_SYSCTLS[name]:
                 changed.append(name)
+    return changed
+
+
+def find_foreign_bridge() -> str:
+    """Return the name of a bridge that has ports and is not Shoal's, or ""."""
+    with NetlinkSocket() as sock:
+        interfaces = [*rtnl.list_links(sock)]
+    masters = {link.master for link in interfaces}
+    for link in interfaces:
+        if link.kind == "bridge" and link.group != BRIDGE_GROUP and link.index in masters:
+            return link.name
+    return ""
+
+
+def enable_ip_forwarding(*, ipv6: bool, names: Iterable[str] = FORWARDING_SYSCTLS) -> list[str]:
+    """Set the forwarding sysctls, and return the names of those that had another value."""
+    changed = list_changed_sysctls(names)
+    for name in changed:
+        set_sysctl(name, FORWARDING_SYSCTLS[name])
 
     if ipv6:
         _keep_advertised_routes()
@@ -200,9 +219,7 @@ def read_sysctl(name: str) -> str:
         return file.read().decode().strip()
 
 
-def set_sysctl(name: str, value: str) -> bool:
-    """Set a sysctl and return True only if its value differs: /proc/sys may be read-only on a host that is already configured."""
-    if read_sysctl(name) == value:
-        return False
-    (Path("/proc/sys") / name).write_text(value)
-    return True
+def set_sysctl(name: str, value: str) -> None:
+    """Set a sysctl only if its value differs, because /proc/sys may be read-only on a host that is already configured."""
+    if read_sysctl(name) != value:
+        (Path("/proc/sys") / name).write_text(value)

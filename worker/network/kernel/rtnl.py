@@ -73,6 +73,7 @@ class NetworkLink(msgspec.Struct, frozen=True):
     master: int
     up: bool
     alias: str = ""
+    group: int = 0
 
 
 def _ifinfo(index: int = 0, flags: int = 0, change: int = 0, family: int = 0) -> bytes:
@@ -297,6 +298,7 @@ def _parse_link(payload: bytes) -> NetworkLink:
         master=int.from_bytes(attrs.get(_IFLA_MASTER, b""), "little"),
         up=bool(flags & _UP),
         alias=attrs.get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace"),
+        group=int.from_bytes(attrs.get(_IFLA_GROUP, b""), "little"),
     )
 
 
