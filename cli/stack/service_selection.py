@@ -96,9 +96,13 @@ class ServiceSelector:
             return select_services(project, deployed)  # no further facts are needed
 
         if project.files:
-            directory = self._stored_loader.find_files().directory
-            deployed = describe_service_files(self._services, self._stored.deployed, self._summary, directory)
+            deployed = self._deployed_files
         return select_services(project, [*map(self._with_state, deployed)])
+
+    @cached_property
+    def _deployed_files(self) -> list[ServiceFacts]:
+        directory = self._stored_loader.find_files().directory
+        return describe_service_files(self._services, self._stored.deployed, self._summary, directory)
 
     def _select_own(self) -> list[Service]:
         others = self.other_project
@@ -132,12 +136,16 @@ class ServiceSelector:
         enabled = self._find_last_enabled()
         try:
             files = self._stored_loader.find_files()
-            declared = frozenset(map(str, self._stored_loader.read_service_names()))
         except CliError:
             return ProjectFacts(enabled)
-        if not declared:
-            return ProjectFacts(enabled)
+
+        declared: frozenset[str] = frozenset()
+        with suppress(CliError):
+            declared = frozenset(map(str, self._stored_loader.read_service_names()))
         paths = frozenset(os.path.realpath(os.path.join(files.directory, name)) for name in files.names)
+        if not declared:  # only their paths identify empty or unreadable files
+            by_path = select_services(ProjectFacts(frozenset(), files=paths), self._deployed_files)
+            return ProjectFacts(enabled - by_path.other_project, files=paths)
         return ProjectFacts(declared & enabled, declared - enabled, paths)
 
     def _find_last_enabled(self) -> frozenset[str]:

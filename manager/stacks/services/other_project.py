@@ -8,9 +8,10 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec.structs import replace
 
 from common.compose.service_names import compose_service_key, project_service_key
-from common.model import ContainerSpec, Service, ServiceSpec
+from common.model import ContainerSpec, Node, Service, ServiceSpec
 from common.service_selection import describe_other_project
 from common.specs.bind_mounts import writable_host_paths
+from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.state.services.software import are_data_store_servers, is_data_store
 from manager.store.base import StoreView
@@ -36,7 +37,8 @@ def keep_other_project(view: StoreView, prepared: PreparedDeployment) -> Prepare
 
     keys = set(deployment.other_services).difference(deployment.inactive, prepared.services)
     others = find_other_services(view, prepared.name, keys)
-    kept = [key for key, old in others.items() if not any(_replaces(new, old) for new in prepared.services.values())]
+    deployed = prepared.services.values()
+    kept = [key for key, old in others.items() if not any(_replaces(view, new, old) for new in deployed)]
     if not kept:
         return prepared
 
@@ -46,13 +48,24 @@ def keep_other_project(view: StoreView, prepared: PreparedDeployment) -> Prepare
     return prepared._replace(deployment=replace(deployment, inactive=[*deployment.inactive, *kept], notes=notes))
 
 
-def _replaces(new: ServiceSpec, old: ServiceSpec) -> bool:
-    return bool(_list_ports(new) & _list_ports(old)) or have_conflicting_routes(new, old) or _takes_over_data(new, old)
+def _replaces(view: StoreView, new: ServiceSpec, old: ServiceSpec) -> bool:
+    return _takes_over_port(view, new, old) or have_conflicting_routes(new, old) or _takes_over_data(new, old)
 
 
-def _list_ports(spec: ServiceSpec) -> set[str]:
+def _takes_over_port(view: StoreView, new: ServiceSpec, old: ServiceSpec) -> bool:
+    """Services on different nodes can publish the same port in host mode."""
+    ours = _find_publish_modes(new)
+    theirs = _find_publish_modes(old)
+    modes = {mode for port in ours.keys() & theirs.keys() for mode in (ours[port], theirs[port])}
+    if modes != {"host"}:
+        return bool(modes)
+    nodes = (node for node in view.all(Node) if node_satisfies_placement(node, old.task_template))
+    return any(node_satisfies_placement(node, new.task_template) for node in nodes)
+
+
+def _find_publish_modes(spec: ServiceSpec) -> dict[str, str]:
     ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
-    return set(map(port_key, claimed_ports(ports)))
+    return {port_key(port): port.publish_mode for port in claimed_ports(ports)}
 
 
 def _takes_over_data(new: ServiceSpec, old: ServiceSpec) -> bool:

@@ -168,6 +168,25 @@ def test_project_from_another_machines_directory_stays(
     assert len(started(clone)) == 1
 
 
+@pytest.mark.parametrize("text", ["services: {}", "services: {extra: {"])
+def test_invalid_second_file_covers_only_its_own_services(shop: Checkout, text: str) -> None:
+    run(shop, "up -d -f second.yaml")
+    shop.write({"second.yaml": text})
+    for command in ("-f second.yaml stop", "-f second.yaml down", "-f misspelled.yaml down"):
+        run(shop, f"compose -p shop {command}")
+        assert started(shop) == ENABLED
+
+
+@pytest.mark.parametrize(("operator", "remaining"), [("==", {"web", "extra"}), ("!=", {"extra"})])
+def test_host_port_is_taken_over_only_on_the_same_node(laptop: Checkout, operator: str, remaining: set[str]) -> None:
+    settings = "image: app, ports: [{target: 80, published: 8080, mode: host}]"
+    laptop.write({"compose.yaml": f"services: {{web: {{{settings}}}}}"})
+    write_second_file(laptop, f"{settings}, deploy: {{placement: {{constraints: [node.hostname{operator}other]}}}}")
+    run(laptop, "up -d")
+    run(laptop, "up --no-start -f second.yaml")
+    assert {each.spec.name.removeprefix("shop_") for each in laptop.cluster.world.view.all(Service)} == remaining
+
+
 def test_project_whose_file_was_deleted_is_replaced(shop: Checkout) -> None:
     run(shop, "up -d -f second.yaml")
     (shop.directory / "second.yaml").unlink()
