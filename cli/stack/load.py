@@ -40,6 +40,10 @@ def load_and_announce_project(
         with redirect_stderr(warnings):
             project = loader.load()
         announce_target(session, project.name, project.files)
+    except CliError:
+        if stored.access_error:  # the likely cause of a missing variable
+            echo(f"Cannot read the stack's variables: {escape_control_chars(stored.access_error)}", err=True)
+        raise
     finally:
         sys.stderr.write(warnings.getvalue())
     _warn_about_unreadable_repository(project)

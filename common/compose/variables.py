@@ -91,6 +91,7 @@ class StoredVariables(NamedTuple):
     - `preview_group`: set if the stack is a preview, whose `values` then include the inherited ones.
     - `is_preview_group`: the name is that of a group, and not of a stack.
     - `is_preview_removing`: the response describes a former preview of this name, which is being removed.
+    - `access_error`: why the user cannot read the variables. Only the client fills it in.
     """
 
     values: Mapping[str, str] = {}
@@ -108,6 +109,7 @@ class StoredVariables(NamedTuple):
     preview_group: str = ""
     is_preview_group: bool = False
     is_preview_removing: bool = False
+    access_error: str = ""
 
     @classmethod
     def from_json(cls, body: StoredVariablesJson) -> StoredVariables:

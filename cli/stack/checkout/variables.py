@@ -27,8 +27,8 @@ from common.errors import InvalidArgument
 if TYPE_CHECKING:
     from common.responses.variables import StoredVariablesJson
 
-# An invalid name, another user's stack, and an older release. A deploy reports those that matter.
-_STATUSES_WITHOUT_VARIABLES = (400, 403, 404)
+# An invalid name, and an older release. A deploy reports those that matter.
+_STATUSES_WITHOUT_VARIABLES = (400, 404)
 
 
 def stored_values_path(stack: str) -> str:
@@ -45,6 +45,8 @@ def fetch_stored_variables(client: DaemonClient, stack: str) -> StoredVariables:
     try:
         return require_stored_variables(client, stack)
     except ApiError as error:
+        if error.status == 403:
+            return StoredVariables(access_error=error.reason)
         if error.status in _STATUSES_WITHOUT_VARIABLES or error.is_not_a_manager:
             return StoredVariables()
         raise

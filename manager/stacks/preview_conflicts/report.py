@@ -150,7 +150,7 @@ def _format_report(
     yield from (f"# {_escape_control_characters(note)}" for note in dict.fromkeys(file.notes))
     yield override
     if assignments:
-        yield "\nThen run this once for the group, and deploy without -f:"
+        yield "\nThen run this once for the group, and deploy without -f from the compose file's directory:"
         yield f"  shoal env set -p {policy.group.name} {' '.join(assignments)}"
 
 

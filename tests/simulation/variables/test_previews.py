@@ -9,6 +9,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
+from cli.api.errors import ApiError
 from cli.stack.build.image_sources import ChangedImagePlan
 from cli.stack.build.plan import ProjectImages
 from common.errors import InvalidArgument
@@ -311,3 +312,10 @@ def test_list_shows_the_state(laptop: Checkout) -> None:
     ):
         laptop.shoal(command)
         assert laptop.shoal("preview ls --format {{.State}}").strip() == state
+
+
+def test_missing_variable_is_explained_by_denied_access(laptop: Checkout) -> None:
+    commit(laptop, project("environment: ['KEY=${KEY:?}']"))
+    denied = ApiError(403, "access to stack shop is denied")
+    with patch("cli.stack.checkout.variables.require_stored_variables", side_effect=denied):
+        assert denied.reason in laptop.shoal("up -d -p shop", code=15)
