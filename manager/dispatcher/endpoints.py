@@ -320,7 +320,18 @@ def _can_publish_hostname(view: StoreView, service: Service, hostname: str) -> b
     """Return False if the hostname would divert a service's clients. A one-off command inherits that of its service."""
     if not hostname or hostname == "localhost" or ONE_OFF_LABEL in service.spec.labels:
         return False
+    if service.spec.confined and _is_other_stacks_service(view, service, hostname):
+        return False
     return not view.find(Service, "name", qualify_service_name(service.spec, hostname))
+
+
+def _is_other_stacks_service(view: StoreView, service: Service, name: str) -> bool:
+    """Return whether `name` is the full name of another stack's service that shares a network with this one."""
+    networks = {attachment.target for attachment in service.spec.task_template.networks}
+    others = (
+        each for each in view.find(Service, "name", name.lower()) if stack_name_of(each) != stack_name_of(service)
+    )
+    return any(not networks.isdisjoint(networks_of_service(each)) for each in others)
 
 
 def _strip_prefix_length(address: str) -> str:

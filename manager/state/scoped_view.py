@@ -7,7 +7,7 @@ from datetime import datetime
 from functools import cached_property
 
 from common.auth.caller import DEPLOY, Caller
-from common.compose.names import STACK_LABEL, is_stack_repository
+from common.compose.names import SHARED_LABEL, STACK_LABEL, is_stack_repository
 from common.model import (
     Cluster,
     Config,
@@ -33,8 +33,6 @@ from manager.state.bootstrap import is_predefined_network
 from manager.state.grants import is_stack_granted
 from manager.state.previews.previews import find_group_of_stack, find_preview_group, find_reserving_preview
 from manager.store.base import CommitEvent, StoredObject, StoreView, T
-
-SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
 
 
 class StackOwnership:

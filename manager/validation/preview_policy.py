@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, Caller
-from common.compose.names import LOCAL_NETWORKS, STACK_LABEL
+from common.compose.names import LOCAL_NETWORKS, SHARED_LABEL, STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.model import Config, ContainerSpec, Network, PreviewGroup, Secret, Service, ServiceSpec, Volume
 from common.model.kinds import kind_noun
@@ -29,7 +29,7 @@ from manager.state.lookup import find_object
 from manager.state.previews.preview_routes import describe_route_conflict
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import ReferenceReason, find_references, referencing_services
-from manager.state.scoped_view import SHARED_LABEL, view_for_caller
+from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, PolicyViolation, Violation, with_label_routes
 from manager.validation.hostname_grants import is_hostname_granted, private_hostname_patterns

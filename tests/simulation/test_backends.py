@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import Deployment, Service, Task, TaskState
 from common.model.feature_gates import (
     CONNECTION_DRAINS,
@@ -392,6 +392,21 @@ def test_older_node_receives_no_stack_alias_and_the_same_tasks() -> None:
     assert b"private-name" in msgspec.msgpack.encode(current.endpoints)
     assert b"private-name" not in msgspec.msgpack.encode(older)
     assert older.tasks == current.tasks
+
+
+@pytest.mark.parametrize(("hostname", "is_published"), [("blog_db", False), ("app", False), ("broker", True)])
+def test_confined_hostname_does_not_take_the_name_of_a_service(hostname: str, is_published: bool) -> None:
+    shop = Shop(app=define(hostname=hostname), db=define())
+    shop.report(dns_name=hostname)
+    app = shop.named("app")
+    template = app.spec.task_template
+    template = replace(template, networks=[replace(each, aliases=[]) for each in template.networks])
+    shop.commit(PutObject(replace(app, spec=replace(app.spec, confined=True, task_template=template))))
+    db = shop.named("db")
+    shop.commit(PutObject(replace(db, spec=replace(db.spec, name="blog_db", labels={STACK_LABEL: "blog"}))))
+
+    (backend,) = shop.vip().backends
+    assert (hostname in [*shop.vip().aliases, *backend.aliases]) == is_published
 
 
 def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:

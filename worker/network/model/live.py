@@ -9,6 +9,7 @@ from ipaddress import ip_address, ip_interface, ip_network
 import msgspec
 from msgspec import UNSET
 
+from common.compose.names import SHARED_LABEL
 from common.errors import Forbidden, InvalidArgument
 from common.ids import random_hex_id
 from common.model import Network, NetworkInspect
@@ -139,11 +140,19 @@ class LiveNetwork:
             gateway4=self._gateway(allocated, 4),
             gateway6=self._gateway(allocated, 6),
             sysctls=sysctls,
-            dns_names=container_dns_names(spec, settings) if self.embedded_dns else [],
+            dns_names=self._local_dns_names(spec, settings),
             settings=settings,
         )
         self._store_endpoint(spec, endpoint)
         return endpoint
+
+    def _local_dns_names(self, spec: NetworkSandboxSpec, settings: EndpointSettings) -> list[str]:
+        """On a network that all stacks share, only the managers publish a task's hostname, because it can be another stack's name."""
+        if not self.embedded_dns:
+            return []
+        if spec.assigned and self.cluster and SHARED_LABEL in self.model.spec.labels:
+            spec = msgspec.structs.replace(spec, hostname="")
+        return container_dns_names(spec, settings)
 
     def add_addressless_endpoint(self, spec: NetworkSandboxSpec, settings: EndpointSettings) -> NetworkEndpoint:
         """Register a container on the host or none network, without an interface or addresses."""
@@ -156,7 +165,7 @@ class LiveNetwork:
     def rename_endpoint(
         self, container_id: str, endpoint: NetworkEndpoint, spec: NetworkSandboxSpec
     ) -> NetworkEndpoint:
-        names = container_dns_names(spec, endpoint.settings) if self.embedded_dns else []
+        names = self._local_dns_names(spec, endpoint.settings)
         renamed = msgspec.structs.replace(endpoint, dns_names=names)
         self._store_endpoint(spec, renamed)
         return renamed

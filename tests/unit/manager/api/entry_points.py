@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common.api.parse import convert_json_object
 from common.auth.caller import DEPLOY, VIEW, Caller
 from common.auth.route_policy import ROUTE_POLICY
-from common.compose.names import STACK_LABEL
+from common.compose.names import SHARED_LABEL, STACK_LABEL
 from common.errors import ShoalError
 from common.model import (
     Config,
@@ -29,7 +29,6 @@ from common.model.feature_gates import SUPPORTED_FEATURES
 from manager.api.stacks import stacks
 from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.stacks.plans.translate import PreparedDeployment, prepare_deployment
-from manager.state.scoped_view import SHARED_LABEL
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import deploy_request, forwarded_headers, project
 from tests.unit.manager.api.api import Api

@@ -7,12 +7,13 @@ import pytest
 
 from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.auth.route_policy import ROUTE_POLICY
+from common.compose.names import SHARED_LABEL
 from common.errors import Forbidden
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH
 from common.protocol import registry_api, users_api
 from common.protocol.wire import ArchiveSelector
 from manager.api.images.registry import _view_for_push
-from manager.state.scoped_view import SHARED_LABEL, StackOwnership
+from manager.state.scoped_view import StackOwnership
 from tests.harness.api_requests import ALICE, STACKS, forwarded_headers
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.registry_calls import fake_digest, put_manifest

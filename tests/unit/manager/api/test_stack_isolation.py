@@ -17,7 +17,7 @@ from common.auth import caller
 from common.auth.caller import DEPLOY, METRICS, VIEW, Caller
 from common.auth.role_permissions import ACCESS_LEVELS, BUILD, CHANGE, KIND_PERMISSIONS, SEE, KindPermissions
 from common.auth.route_policy import ROUTE_POLICY
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.compose.names import COMPOSE_MODE_LABEL, SHARED_LABEL, STACK_LABEL
 from common.model import (
     Config,
     ConfigSpec,
@@ -39,7 +39,6 @@ from manager.api.cluster import nodes
 from manager.api.networks import networks
 from manager.api.services import services, tasks
 from manager.scheduling.allocator.networks import VNI_OPTION
-from manager.state.scoped_view import SHARED_LABEL
 from tests.harness.api_requests import ALICE, BOB, STACKS, deploy_request, forwarded_headers, project
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.registry_calls import fake_digest

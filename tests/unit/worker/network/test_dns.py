@@ -7,8 +7,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from common.compose.names import SHARED_LABEL
+from common.model import Network, NetworkSpec
+from common.model.container import EndpointSettings
+from common.model.network import IPAM, IPAMPool
 from common.model.service import PortConfig
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
+from worker.network.base import NetworkSandboxSpec
+from worker.network.model.live import LiveNetwork
 from worker.network.model.records import NetworkEndpoint
 from worker.network.names.dns_names import DnsNameTable, RecordChanges
 from worker.network.resolver import wire as dns_wire
@@ -325,3 +331,16 @@ def test_a_service_without_ready_tasks_is_known_but_empty() -> None:
 
 def test_query_defaults() -> None:
     assert DnsQuery(1, 0, "a", A, b"").limit == dns_wire.UDP_LIMIT
+
+
+@pytest.mark.parametrize(
+    ("label", "is_task", "is_published"),
+    [(SHARED_LABEL, True, False), (SHARED_LABEL, False, True), ("other", True, True)],
+)
+def test_node_omits_a_tasks_hostname_on_a_shared_network(label: str, is_task: bool, is_published: bool) -> None:
+    ipam = IPAM(config=[IPAMPool(subnet="10.0.1.0/24", gateway="10.0.1.1")])
+    model = Network(id="n" * 25, spec=NetworkSpec(name="infra", driver="overlay", labels={label: ""}), ipam=ipam)
+    sandbox = NetworkSandboxSpec(container_id="c" * 64, name="staging_db.1", hostname="db", assigned=is_task)
+
+    allocated = LiveNetwork(model, cluster=True).allocate_endpoint(sandbox, EndpointSettings(), set())
+    assert ("db" in allocated.dns_names) == is_published
