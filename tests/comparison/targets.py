@@ -15,6 +15,7 @@ from threading import Lock
 from typing import Any
 
 from common.compose.names import STACK_LABEL
+from examples.lab.processes import load_factor
 from tests.comparison.command import split_service_name
 from tests.comparison.containers import ContainerView, create_image_archive, read_container
 from tests.comparison.project import IMAGE_VOLUMES, RESTORE_JOB
@@ -119,7 +120,7 @@ class Target:
     def run(self, project: str, arguments: Sequence[str]) -> Result:
         with self.start_command(project, arguments) as process:
             try:
-                outputs = process.communicate(timeout=COMMAND_TIMEOUT)
+                outputs = process.communicate(timeout=COMMAND_TIMEOUT * load_factor())
             except subprocess.TimeoutExpired:
                 process.kill()
                 outputs = process.communicate()
