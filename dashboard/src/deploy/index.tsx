@@ -49,7 +49,7 @@ async function planRollback(name: string, revision: number): Promise<PendingPlan
   return { plan: await post({ "dry-run": "1" }), apply: () => post({}) };
 }
 
-/** Edits a compose file, previews its changes and deploys it. `?stack=NAME` starts from an existing stack. */
+/** Edits a compose file, plans its changes and deploys it. `?stack=NAME` starts from an existing stack. */
 export default function Deploy({ query }: PageProps) {
   const requestedStack = query.get("stack");
   useLayoutEffect(() => {
@@ -84,7 +84,7 @@ export default function Deploy({ query }: PageProps) {
     });
     setBusy(false);
   };
-  const previewPlan = (requestPlan: () => Promise<PendingPlan>): Promise<void> =>
+  const showPlan = (requestPlan: () => Promise<PendingPlan>): Promise<void> =>
     runAction(async () => setPendingPlan(await requestPlan()));
   const deploy = (): Promise<void> =>
     runAction(async () => {
@@ -103,7 +103,7 @@ export default function Deploy({ query }: PageProps) {
         class="deploy"
         onSubmit={(event) => {
           event.preventDefault();
-          void previewPlan(() => planDeployment(name, text, baseRevision));
+          void showPlan(() => planDeployment(name, text, baseRevision));
         }}
       >
         <div class="deploy-top">
@@ -133,7 +133,7 @@ export default function Deploy({ query }: PageProps) {
               onEdit={(text, maskedText, revision) =>
                 updateDraft({ text, maskedText, isEdited: false, base: { stack: name, revision } })
               }
-              onRollback={(revision) => void previewPlan(() => planRollback(name, revision))}
+              onRollback={(revision) => void showPlan(() => planRollback(name, revision))}
             />
           )}
           {isMasked && (

@@ -14,7 +14,7 @@ interface BalancePlan {
   Moves: { ID: string; Task: string; From: string; To: string }[];
 }
 
-/** Previews which tasks would move to new or recovered nodes, and starts the rebalance. */
+/** Shows which tasks would move to new or recovered nodes, and starts the rebalance. */
 export function RebalanceDialog({ onClose }: { onClose: () => void }) {
   const [plan, error] = useFetch<BalancePlan>(`${BALANCE_PATH}?plan=1`);
   const [selected, setSelected] = useState<boolean>();

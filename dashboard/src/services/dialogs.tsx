@@ -6,7 +6,7 @@ import { toast } from "../ui/toast";
 import { formatCount } from "../ui/units";
 import { applyEdits, settingFields } from "./fields";
 import { useServiceDetails } from "./use-service-details";
-import { UpdatePreview, canSubmit, useUpdatePlan } from "./plan";
+import { UpdateChanges, canSubmit, useUpdatePlan } from "./plan";
 import { type ServiceDetails, inspectService, updateService } from "./requests";
 import { UpdateForm } from "./update";
 
@@ -101,7 +101,7 @@ function RollbackForm({
   return (
     <Form action="Roll back" canSubmit={canSubmit(plan)} submit={submit} onCancel={onClose}>
       {details.PreviousSpec ? (
-        <UpdatePreview plan={plan} stack={service.stack} />
+        <UpdateChanges plan={plan} stack={service.stack} />
       ) : (
         <p>This service has no previous version to roll back to.</p>
       )}

@@ -23,7 +23,7 @@ export function useUpdatePlan({ ID }: ServiceDetails, spec: ServiceSpec | null, 
       sendJson<Plan>("POST", `/shoal/v1/cluster/services/${ID}/plan${query}`, JSON.parse(text)).then(
         onResult,
         (error: Error) =>
-          onResult(error instanceof ApiError && error.status === 404 ? PREVIEW_UNSUPPORTED : error.message),
+          onResult(error instanceof ApiError && error.status === 404 ? PLAN_UNSUPPORTED : error.message),
       );
     const timer = setTimeout(() => void requestPlan(), DEBOUNCE_MS);
     return () => {
@@ -34,13 +34,13 @@ export function useUpdatePlan({ ID }: ServiceDetails, spec: ServiceSpec | null, 
   return plan;
 }
 
-const PREVIEW_UNSUPPORTED = "The managers run an earlier release that cannot preview updates.";
+const PLAN_UNSUPPORTED = "The managers run an earlier release that cannot preview updates.";
 
 /** Returns whether the update can be submitted. */
 export const canSubmit = (plan: Plan | string | null): boolean =>
-  plan === PREVIEW_UNSUPPORTED || (typeof plan === "object" && Boolean(plan?.Changed));
+  plan === PLAN_UNSUPPORTED || (typeof plan === "object" && Boolean(plan?.Changed));
 
-export function UpdatePreview({ plan, stack }: { plan: Plan | string | null; stack: string }) {
+export function UpdateChanges({ plan, stack }: { plan: Plan | string | null; stack: string }) {
   if (typeof plan === "string") return <p class="error-text">{plan}</p>;
   if (!plan) return <p class="hint">Loading preview…</p>;
   const [step] = plan.Steps;

@@ -12,7 +12,7 @@ import {
   formatSetting,
 } from "./fields";
 import type { LoadedService } from "./use-service-details";
-import { UpdatePreview, canSubmit, useUpdatePlan } from "./plan";
+import { UpdateChanges, canSubmit, useUpdatePlan } from "./plan";
 import { pinImageDigest, updateService } from "./requests";
 import { Checkbox } from "../ui/checkbox";
 import { maskSettings } from "../variables/masking";
@@ -36,7 +36,7 @@ function tryApplyEdits(spec: ServiceSpec, fields: readonly SettingField[], texts
 
 const imageOf = (spec: ServiceSpec): string => stripDigest(spec.TaskTemplate.ContainerSpec?.Image ?? "");
 
-/** Renders a form for the commonly changed settings, with a preview of the resulting update. */
+/** Renders a form for the commonly changed settings, with the plan of the resulting update. */
 export function UpdateForm({ loaded: { details, names }, service, onClose }: Props) {
   const fields = useMemo(
     () => settingFields(names).filter((field) => appliesToMode(field, details.Spec)),
@@ -89,7 +89,7 @@ export function UpdateForm({ loaded: { details, names }, service, onClose }: Pro
       ) : updated === details.Spec ? (
         <p class="hint">No changes.</p>
       ) : (
-        <UpdatePreview plan={plan} stack={service.stack} />
+        <UpdateChanges plan={plan} stack={service.stack} />
       )}
     </Form>
   );

@@ -15,7 +15,7 @@ interface Props {
   children?: ComponentChildren;
 }
 
-/** Previews a request that creates a revision, and sends it once the user confirms. */
+/** Plans a request that creates a revision, and sends it once the user confirms. */
 export function PlanDialog({ title, action, successMessage, send, onClose, children }: Props) {
   const [plan, setPlan] = useState<Plan | null>(null);
   const [error, setError] = useState("");

@@ -10,7 +10,7 @@ interface Props {
   onClose: () => void;
 }
 
-/** Previews and performs a rollback to an earlier revision. */
+/** Plans and performs a rollback to an earlier revision. */
 export function RollbackDialog({ name, target, onClose }: Props) {
   return (
     <PlanDialog
