@@ -7,8 +7,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from common.model import NetworkSpec
+from common.model.network import IPV6_RELAY_LABEL
 from tests.harness.dns_client import dns_lookup
 from tests.harness.netns import call_greeter, greeter, in_namespace, is_unreachable, socket_in
 from tests.harness.networks import NetworkTestbed, address, address6, make_overlay, network_testbed, tcp
@@ -60,6 +62,16 @@ async def test_step_with_ipv6_still_reaches_the_default_bridge_and_published_por
             assert await call_greeter(step, node.host.outside_address6) == ("far", node.host.address6)
             assert (await call_greeter(step, address(cache)))[0] == "cache"
             assert (await call_greeter(step, cache.endpoints["bridge"].gateway, 8080))[0] == "cache"
+
+
+async def test_first_step_in_an_ipv6_cluster_has_ipv6_even_if_ingress_lacks_it() -> None:
+    ingress = make_overlay("ingress", "10.50.0.0/24")
+    spec = replace(ingress.spec, ingress=True, labels={IPV6_RELAY_LABEL: "true"})
+    async with network_testbed() as node:
+        await node.networks.ensure_network(replace(ingress, spec=spec))
+
+        async with build_step(node) as step, greeter(node.host.outside, "far", version=6):
+            assert (await call_greeter(step, node.host.outside_address6))[0] == "far"
 
 
 @pytest.mark.parametrize("mode", ["default", ISOLATED_NETWORK.name])

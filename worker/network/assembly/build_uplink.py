@@ -15,10 +15,12 @@ from msgspec.structs import replace
 
 from common.errors import ShoalError
 from common.model import NetworkSpec
+from common.model.network import IPV6_RELAY_LABEL
 from worker.network.base import NetworkAttachmentRequest, NetworkSandboxSpec
 from worker.network.kernel import links
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.model.catalog import NetworkCatalog
+from worker.network.model.live import LiveNetwork
 from worker.network.model.options import BRIDGE_MTU, ICC
 from worker.network.names.etc import ContainerEtcFiles
 from worker.network.names.files import is_loopback
@@ -63,7 +65,7 @@ class BuildUplink:
         """Return whether services have IPv6, or the host has nothing else. On other hosts, IPv6 forwarding stays off."""
         if set(uplink_versions) == {6}:
             return True
-        return any(network.cluster and network.has_ipv6 and not network.model.spec.internal for network in self.catalog)
+        return any(_implies_ipv6_services(network) for network in self.catalog if network.cluster)
 
     async def _ensure_ipv6_network(self) -> str:
         async with self._lock:
@@ -71,3 +73,10 @@ class BuildUplink:
                 if network.name == IPV6_BUILD_NETWORK.name and not network.cluster and not network.removing:
                     return network.id
             return await self.create_network(IPV6_BUILD_NETWORK)
+
+
+def _implies_ipv6_services(network: LiveNetwork) -> bool:
+    spec = network.model.spec
+    if spec.ingress and IPV6_RELAY_LABEL in spec.labels:  # it keeps only IPv4 if it was in use before `cluster create`
+        return True
+    return network.has_ipv6 and not spec.internal
