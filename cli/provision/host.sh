@@ -287,7 +287,8 @@ revert_upgrade() {
     report "reverting to the version that was installed before"
     for file in $SELECTING_FILES; do
         if exists "$BASE/rollback/${file##*/}"; then
-            cp -aT --remove-destination "$BASE/rollback/${file##*/}" "$file.new"
+            rm -f "$file.new" # the Rust coreutils' cp cannot replace a link to a directory
+            cp -aT "$BASE/rollback/${file##*/}" "$file.new"
             mv -T "$file.new" "$file"
         else
             rm -f "$file"
