@@ -189,7 +189,8 @@ def describe_daemon_failure(destination: SshDestination, result: RemoteExit) -> 
     if result.exit_code == relay.COMMAND_NOT_FOUND_EXIT_CODE:
         return (
             f"`shoal` is not installed on {destination}, or not on the PATH of its SSH sessions: "
-            "install it with `shoal cluster add`, or for a new cluster with `shoal cluster create`"
+            "install it with `shoal cluster add`, or for a new cluster with `shoal cluster create`. "
+            f"If a distribution upgrade removed its Python, repair it with `shoal cluster upgrade {destination}`"
         )
     if "dial-stdio" in result.errors:
         return f"Shoal on {destination} is too old for ssh:// addresses: run `shoal cluster upgrade {destination}`"
