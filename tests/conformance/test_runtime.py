@@ -11,9 +11,10 @@ import pytest
 
 from common.errors import Conflict, NotFound, ShoalError
 from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
+from tests.harness.machine import cgroup_directories
 from tests.harness.wait import eventually
 from worker.runtime.base import ExitStatus
-from worker.runtime.cgroups import Cgroup, cgroup_hierarchies
+from worker.runtime.cgroups import Cgroup
 from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.start_errors import CommandStartFailed
@@ -28,7 +29,7 @@ async def harness(request: pytest.FixtureRequest) -> AsyncIterator[RuntimeHarnes
     async with runtime_harness(request.param) as instance:
         yield instance
     parent = instance.settings.cgroup_root
-    directories = [mount / parent.lstrip("/") for mount in cgroup_hierarchies().mount_points()]
+    directories = cgroup_directories(parent)
     leftover_cgroups = [path for directory in directories for path, _, _ in os.walk(directory)]
     assert leftover_cgroups == [], f"their processes: {Cgroup(parent).pids()}"
 
@@ -190,9 +191,7 @@ async def test_unexecutable_command_fails_without_leaks(
     with pytest.raises(CommandStartFailed) as failed:
         await harness.create("c", command, tty=tty)
     assert failed.value.exit_code == code
-    assert not any(
-        (mount / f"{harness.settings.cgroup_root[1:]}/c").exists() for mount in cgroup_hierarchies().mount_points()
-    )
+    assert not cgroup_directories(f"{harness.settings.cgroup_root}/c")
     assert list(harness.runtime.oci.root.iterdir()) == []
     with pytest.raises(NotFound):
         await harness.runtime.wait("c")

@@ -20,10 +20,19 @@ def require_filesystem(kind: str) -> None:
     require("privileges")
     if not Path("/dev/loop-control").exists():
         pytest.skip("needs loop devices")
-    if kind not in Path("/proc/filesystems").read_text().split():
-        pytest.skip(f"the kernel has no {kind} loaded")
+    if not _is_supported_by_kernel(kind):
+        pytest.skip(f"the kernel has no {kind}")
     if shutil.which(f"mkfs.{kind}") is None:
         pytest.skip(f"mkfs.{kind} is not installed")
+
+
+def _is_supported_by_kernel(kind: str) -> bool:
+    """Return whether the file system is loaded, or is a module that the first mount will load."""
+    if kind in Path("/proc/filesystems").read_text().split():
+        return True
+    if shutil.which("modprobe") is None:
+        return False
+    return subprocess.run(["modprobe", "--dry-run", "--quiet", f"fs-{kind}"], check=False).returncode == 0
 
 
 @contextmanager

@@ -29,7 +29,7 @@ from examples.lab.hosts import Host, Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, LabError
 from tests.harness import api, warm
 from tests.harness.images import busybox_archive
-from tests.harness.machine import MOUNTS
+from tests.harness.machine import MOUNTS, cgroup_directories
 
 _TMPFS = Path("/dev/shm")
 
@@ -163,7 +163,7 @@ def traces(folder: Folder, blueprint: Blueprint) -> list[str]:
     They are matched by name, because other labs and processes run concurrently.
     """
     link_names = {BRIDGE, *(host.name for host in blueprint.hosts())}
-    directories = [folder.path, *Path("/sys/fs/cgroup").glob(f"*/{folder.group}")]
+    directories = [folder.path, *cgroup_directories(folder.group)]
     return [
         *(f"directory {path}" for path in directories if path.exists()),
         *(f"link {name}" for _, name in socket.if_nameindex() if name in link_names),

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from worker.network.kernel import namespaces, nft
+from worker.runtime.cgroups import cgroup_hierarchies
 
 T = TypeVar("T")
 MOUNTS = Path("/proc/self/mountinfo")
@@ -69,7 +70,7 @@ def snapshot(directories: list[Path], netns: str, cgroup: str) -> Snapshot:
         mounts=frozenset(mounts_below(directories)),
         links=links,
         nft=ruleset,
-        cgroups=frozenset(str(p) for root in _cgroup_roots() for p in _subdirectories(root / cgroup.lstrip("/"))),
+        cgroups=frozenset(str(p) for parent in cgroup_directories(cgroup) for p in _subdirectories(parent)),
         processes=frozenset(processes_of(directories)),
         directories=frozenset(
             str(p)
@@ -97,8 +98,12 @@ def _network_state() -> tuple[frozenset[str], str]:
     )
 
 
-def _cgroup_roots() -> list[Path]:
-    return [p for p in Path("/sys/fs/cgroup").iterdir() if p.is_dir() and not p.is_symlink()]
+def cgroup_directories(cgroup: str) -> list[Path]:
+    """Return the cgroup's directory in each hierarchy that has it."""
+    hierarchies = cgroup_hierarchies().mount_points()
+    assert hierarchies, "no cgroup hierarchy is mounted, so leaked cgroups cannot be detected"
+    directories = [hierarchy / cgroup.lstrip("/") for hierarchy in sorted(hierarchies)]
+    return [directory for directory in directories if directory.exists()]
 
 
 def _subdirectories(path: Path) -> list[Path]:

@@ -13,7 +13,7 @@ from examples.lab.cgroups import LabCgroup
 from examples.lab.hosts import REPO, Host, Lab
 from examples.lab.layout import BRIDGE, Blueprint, Folder, LabError
 from tests.harness.lab import lab as make
-from tests.harness.machine import run
+from tests.harness.machine import cgroup_directories, run
 from tests.harness.wait import until
 
 _SLEEP = ("sleep", "100000")
@@ -298,7 +298,7 @@ def test_lab_without_process_records_is_torn_down(tmp_path: Path) -> None:
         new_lab.down()
     assert client.wait(10) != 0
     until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), "all processes have exited")
-    assert not list(Path("/sys/fs/cgroup").glob(f"*/{directory.group}"))
+    assert not cgroup_directories(directory.group)
 
 
 def test_a_second_lab_from_the_command_line(tmp_path: Path) -> None:
@@ -316,7 +316,7 @@ def test_a_second_lab_from_the_command_line(tmp_path: Path) -> None:
         run(*command, "down")
     assert not (tmp_path / "two").exists()
     assert not LabCgroup(Folder.named("two", tmp_path).group).pids()
-    assert not list(Path("/sys/fs/cgroup").glob(f"*/{Folder.named('two', tmp_path).group}"))
+    assert not cgroup_directories(Folder.named("two", tmp_path).group)
 
 
 def test_host_boots_from_snapshot_at_new_address_after_clean_shutdown():

@@ -15,8 +15,8 @@ import pytest
 
 from tests.harness import warm
 from tests.harness.bundles import RuntimeHarness, runtime_harness
+from tests.harness.machine import cgroup_directories
 from worker.runtime.base import ExitStatus
-from worker.runtime.cgroups import cgroup_hierarchies
 from worker.runtime.conmon import ConmonRuntime
 
 SEED = int(os.environ.get("SEED", "0")) or random.SystemRandom().randrange(1 << 30)
@@ -79,9 +79,7 @@ async def test_daemon_killed_at_any_point_leaks_nothing(harness: RuntimeHarness)
         await asyncio.to_thread(run_child_and_kill, harness, rng.random() * 0.15)
         await recover_and_delete(harness)
         assert list(harness.runtime.oci.root.iterdir()) == []
-        assert not any(
-            (mount / harness.settings.cgroup_root[1:]).exists() for mount in cgroup_hierarchies().mount_points()
-        )
+        assert not cgroup_directories(harness.settings.cgroup_root)
         remaining = {path.name for path in bundle.iterdir() if not path.name.startswith("log")}
         assert remaining <= {"config.json", "exit", "persist", "execs"}
         deadline = time.monotonic() + 10
