@@ -20,6 +20,7 @@ from examples.lab.cgroups import LabCgroup
 from examples.lab.layout import HostAddress, LabError
 from examples.lab.nat import NatKind, nat_setup_script
 from examples.lab.processes import Process, read_log_tail, run, wait_for_condition
+from examples.lab.profiles.conditions import PROFILES, configure_host
 from examples.lab.rack import spawn_detached
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class Host:
         self.folder = lab.folder.host(address.name)
         self.log = self.folder / "shoald.log"
         self._nat_script = self.folder / "nat.sh"
+        self._profile_file = self.folder / "profile"
         self._disk_snapshot = self.folder / "disk-snapshot"
         self.group = LabCgroup(lab.folder.group, address.name)
 
@@ -61,6 +63,11 @@ class Host:
     @property
     def private_ip(self) -> str:
         return self.address.private_ip
+
+    @property
+    def profile(self) -> str:
+        """The name of the host's profile, or "" if it has none."""
+        return self._profile_file.read_text() if self._profile_file.exists() else ""
 
     @property
     def init(self) -> Process | None:
@@ -158,6 +165,8 @@ class Host:
         self.lab.wires.reapply()
         if self._nat_script.exists():
             self.run("sh", stdin=self._nat_script.read_text())
+        if self.profile:
+            configure_host(self, self.profile)
         if self.lab.blueprint.boot_ids:
             (self.root / "run/boot-id").write_text(f"{uuid.uuid4()}\n")
             self.run("mount", "--bind", "/run/boot-id", "/proc/sys/kernel/random/boot_id")
@@ -184,6 +193,21 @@ class Host:
         script = nat_setup_script(self.address, kind)
         self.run("sh", stdin=script)
         self._nat_script.write_text(script)
+
+    def apply_profile(self, name: str) -> None:
+        """Give a new host the conditions of a profile. This lasts until the lab is removed. Raises LabError."""
+        if name not in PROFILES:
+            raise LabError(f"unknown profile {name!r}: choose one of {', '.join(PROFILES)}")
+        if self.lab.blueprint.vms:
+            raise LabError("profiles are not available for virtual machines: create the lab without --vms")
+        if self.profile:
+            raise LabError(f"{self.name} already has the profile {self.profile}")
+        configure_host(self, name)
+        self._profile_file.write_text(name)
+
+    def reload_sysctls(self) -> None:
+        """Run `sysctl --system` for the forwarding settings only, because many others would change this machine."""
+        self.run("sysctl", "--system", "--pattern", r"^net\.ipv[46]\.(ip_forward|conf\.all\.forwarding)$")
 
     def spawn(self) -> None:
         """Boot the host and start shoald as needed, without waiting for it."""

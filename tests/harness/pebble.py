@@ -25,14 +25,15 @@ class Pebble:
         self, folder: Path, http: int, lifetime: int, bound: bool, prefix: tuple[str, ...], address: str, dns: int
     ) -> None:
         self.address, self.port, self.dns, self._management_port = address, free_port(), dns or free_port(), free_port()
+        self._host = f"[{address}]" if ":" in address else address
         ca = CertificateAuthority(folder / "ca")
         certificate, key = ca.issue("pebble", use="server", address=address)
         self.roots = ca.file.read_text()
-        self.directory = f"https://{address}:{self.port}/dir"
-        self.dns_management_url = f"http://{address}:{self._management_port}"
+        self.directory = f"https://{self._host}:{self.port}/dir"
+        self.dns_management_url = f"http://{self._host}:{self._management_port}"
         self._prefix = prefix
         config = {
-            "listenAddress": f"{address}:{self.port}",
+            "listenAddress": f"{self._host}:{self.port}",
             "managementListenAddress": "",
             "certificate": str(certificate),
             "privateKey": str(key),
@@ -51,12 +52,12 @@ class Pebble:
         dns = (
             "pebble-challtestsrv",
             "-dns01",
-            f"{self.address}:{self.dns}",
+            f"{self._host}:{self.dns}",
             "-management",
-            f"{self.address}:{self._management_port}",
+            f"{self._host}:{self._management_port}",
         )
         off = ("-http01", "", "-https01", "", "-tlsalpn01", "", "-defaultIPv6", "")
-        server = ("pebble", "-config", str(self.config), "-dnsserver", f"{self.address}:{self.dns}")
+        server = ("pebble", "-config", str(self.config), "-dnsserver", f"{self._host}:{self.dns}")
         with ExitStack() as stack:
             output = stack.enter_context(self.log.open("wb"))
             env = {**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_AUTHZREUSE": "0", "PEBBLE_WFE_NONCEREJECT": "20"}
@@ -70,7 +71,7 @@ class Pebble:
     def _is_listening(self) -> bool:
         """Check the sockets, because both servers log their addresses before they bind them."""
         sockets = run(*self._prefix, "ss", "-Hltun").split()
-        return all(f"{self.address}:{port}" in sockets for port in (self.port, self.dns, self._management_port))
+        return all(f"{self._host}:{port}" in sockets for port in (self.port, self.dns, self._management_port))
 
     def configure_dns(self, path: str, **body: Any) -> None:
         """Call the DNS server's management API, for example `set-default-ipv4 ip=…` or `set-txt host=… value=…`."""

@@ -34,7 +34,7 @@ _DISK_SIZE = 4 << 30  # bytes; only what is used takes memory
 
 # Runs after each boot. $1 contains the unpacked packages. Everything that persists is on the host's disk, in /tmp/server or /etc.
 _SSHD_SCRIPT = r"""
-mount -t overlay overlay -o "ro,lowerdir=$1/usr:/usr" /usr
+mount -t overlay overlay -o "ro,lowerdir=/usr:$1/usr" /usr # the host's own programs take precedence
 mkdir -p /run/sshd /tmp/server/home
 mount --bind /tmp/server/home /home
 if [ ! -e /etc/sudoers.lab ]; then
@@ -215,18 +215,23 @@ class Servers:
         host.boot()
         start_sshd(host, self.laptop)
         shutil.copy(Path(__file__).with_name("systemctl"), host.root / "etc/lab-ssh")
+        python_version = (host.root / "usr/bin/python3").readlink().name.removeprefix("python")
+        wheels = dependency_wheels(python_version)
         # Without compiling in advance, only the modules that are used get compiled.
-        pip_config = f"[global]\nno-index = yes\nfind-links = {dependency_wheels()}\ncompile = no\n"
+        pip_config = f"[global]\nno-index = yes\nfind-links = {wheels}\ncompile = no\n"
         (host.root / "etc/pip.conf").write_text(pip_config)
         host.run("sh", "-ec", _BARE_HOST_SCRIPT)
 
 
 @contextmanager
-def bare_servers(count: int, *, disk: int = _DISK_SIZE, disks: str = "") -> Iterator[Servers]:
+def bare_servers(count: int, *, disk: int = _DISK_SIZE, disks: str = "", profile: str = "") -> Iterator[Servers]:
     """Boot hosts named worker1, worker2 and so on. The names do not determine their roles."""
     folder = Folder(Path("/dev/shm") / f"shoal-lab-{os.urandom(3).hex()}")
     lab = Lab.up(folder, Blueprint(managers=0, workers=count, disk=disk, disks=disks), start=False)
     try:
+        if profile:
+            for host in lab.hosts:
+                host.apply_profile(profile)
         servers = Servers(lab, Laptop(lab))
         lab.each(servers.boot)
         yield servers
