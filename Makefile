@@ -28,6 +28,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 .PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-builds test-compose test-databases test-deploys test-debian test-disturbances test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-gate test-cgroup-v2 test-host-profiles
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -82,7 +83,10 @@ test-all: test test-remainder
 test-remainder: docs test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 
 # Run before a release, in addition to test-all.
-test-release: test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-cgroup-v2 test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
+
+# The short release targets, which no release may skip.
+test-gate: test-cgroup-v2
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -151,7 +155,10 @@ test-servers: setup
 	packaging/firewalls
 	packaging/peer
 	packaging/peer sid
-	$(PYTEST) tests/servers --ignore tests/servers/aging
+	$(PYTEST) tests/servers --ignore tests/servers/aging --ignore tests/servers/test_host_profiles.py
+
+test-host-profiles: setup
+	$(PYTEST) tests/servers/test_host_profiles.py
 
 test-projects:
 	@packaging/setup databases
@@ -251,6 +258,15 @@ test-aging:
 test-postgres-ha:
 	@packaging/setup vms
 	$(PY) -m pytest -q tests/databases/test_postgres_ha.py
+
+# Runs integration tests in an emulated machine with cgroup v2.
+CGROUP_V2_TESTS := $(addprefix tests/integration/,test_fencing_watchdog.py test_build_limits.py \
+    $(addprefix test_containers.py::test_,lifecycle_states_and_status_codes timed_out_health_check_leaves_no_child_running \
+    resource_limits_are_applied_and_updated update_removes_cpu_and_pids_limits update_removes_device_io_limits \
+    container_resources_are_released_before_die_event))
+test-cgroup-v2:
+	@packaging/setup vms
+	SSL_CERT_FILE=/dev/null $(PY) -m tests.vms.guest -v $(CGROUP_V2_TESTS)
 
 test-vms:
 	@packaging/setup vms

@@ -24,11 +24,13 @@ jobs:
           - test-apps
           - test-arm64
           - test-builds
+          - test-cgroup-v2
           - test-compose
           - test-databases
           - test-debian
           - test-deploys
           - test-haproxy
+          - test-host-profiles
           - test-labs
           - test-node
           - test-platforms
