@@ -67,10 +67,11 @@ done
 mount --bind -o ro /proc/sys/fs /proc/sys/fs
 mkdir -p /run/systemd/system /usr/local/bin /usr/local/sbin
 install /etc/lab-ssh/systemctl /usr/local/sbin/
-printf '#!/bin/sh\nexec tail /var/log/shoald.log\n' | install /dev/stdin /usr/local/sbin/journalctl
+printf '#!/bin/sh\nexec tail /var/log/shoald.log\n' >/usr/local/sbin/journalctl
 for manager in apt-get apt-mark dpkg; do # they would change this machine
-    printf '#!/bin/sh\necho "lab hosts cannot install packages" >&2; exit 100\n' | install /dev/stdin /usr/local/sbin/$manager
+    printf '#!/bin/sh\necho "lab hosts cannot install packages" >&2; exit 100\n' >/usr/local/sbin/$manager
 done
+chmod 755 /usr/local/sbin/*
 if [ -e /etc/systemd/system/shoald.service ]; then /usr/local/sbin/systemctl start shoald; fi
 """
 _WEB_DOCKERFILE = """\

@@ -11,13 +11,14 @@ import pytest
 
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE, OUTSIDE6, LabError
-from examples.lab.profiles.conditions import PRIVATE_INTERFACE, PROFILES
+from examples.lab.profiles.conditions import PRIVATE_INTERFACE, PROFILES, SMALL_MTU
 from tests.harness.images import BUSYBOX
 from tests.harness.pebble import pebble
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
+RELEASES = "opt/shoal/releases"
 SITE = "shop.example.com"
 MIRROR = "mirror.example.com"
 PACKAGE_URL = f"http://{MIRROR}:8000/package"
@@ -44,13 +45,16 @@ volumes:
 """
 
 
+@pytest.fixture(scope="module")
+def release_cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("releases")
+
+
 @pytest.mark.parametrize("profile", PROFILES)
-def test_first_hour(profile: str, tmp_path: Path) -> None:
+def test_first_hour(profile: str, tmp_path: Path, release_cache: Path) -> None:
     with bare_servers(2, profile=profile) as servers, internet(servers, tmp_path) as acme_options:
         laptop = servers.laptop
-        logins = [f"admin@{public_address(host)}" for host in servers.hosts]
-        options = ["--advertise-addr", PRIVATE_INTERFACE] if profile == "late-private-interface" else []
-        laptop.shoal("cluster", "create", *options, *logins)
+        create_cluster(servers, release_cache)
         laptop.shoal("web", "update", *acme_options)
 
         write_project(laptop.directory)
@@ -62,13 +66,16 @@ def test_first_hour(profile: str, tmp_path: Path) -> None:
         laptop.shoal("volume", "backup", "shop_data", "--to", "offsite")
         run_in_task(servers, "echo second >>/data/orders")
 
+        servers.lab.each(assert_profile_is_in_effect)
         servers.lab.each(Host.reload_sysctls)
         assert_site_works(servers)
 
+        mtus = list_task_mtus(servers)
         servers.lab.each(servers.shut_down)
         servers.lab.each(servers.boot)
         assert_site_works(servers)
         assert run_in_task(servers, "cat /data/orders") == "first\nsecond\n"
+        until(lambda: list_task_mtus(servers) == mtus, f"the task's MTUs are {mtus} again", every=2)
 
         laptop.shoal("volume", "restore", "shop_data", "--from", "offsite", "--in-place")
         assert_site_works(servers)
@@ -79,6 +86,49 @@ def test_first_hour(profile: str, tmp_path: Path) -> None:
             timeout=90,
             every=5,
         )
+
+
+def create_cluster(servers: Servers, release_cache: Path) -> None:
+    """Run `cluster create`. Only the first servers with each Python run pip, and later ones get a copy of its result."""
+    first = servers.hosts[0]
+    cached = release_cache / (first.root / "usr/bin/python3").readlink().name
+    if cached.exists():
+        for host in servers.hosts:
+            shutil.copytree(cached, host.root / RELEASES, symlinks=True)
+
+    logins = [f"admin@{public_address(host)}" for host in servers.hosts]
+    options = ["--advertise-addr", PRIVATE_INTERFACE] if first.profile == "late-private-interface" else []
+    servers.laptop.shoal("cluster", "create", *options, *logins)
+
+    if not cached.exists():
+        shutil.copytree(first.root / RELEASES, cached, symlinks=True)
+
+
+def assert_profile_is_in_effect(host: Host) -> None:
+    advertised = host.docker("info", "--format", "{{.Swarm.NodeAddr}}").strip()
+    match host.profile:
+        case "hairpin-nat":
+            assert advertised == host.ip
+            assert host.private_ip in host.run("ip", "route", "get", advertised)
+            host.run("bash", "-c", f": </dev/tcp/{advertised}/22")
+        case "late-private-interface":
+            assert f" {advertised}/" in host.run("ip", "address", "show", PRIVATE_INTERFACE)
+        case "small-mtu":
+            with pytest.raises(LabError):
+                host.lab.outside(str(BUSYBOX), "ping", "-c", "1", "-W", "1", "-s", str(SMALL_MTU), host.ip)
+        case "ipv6-only":
+            assert not host.run("ip", "-4", "route", "show", "default")
+        case "loopback-resolver":
+            assert host.run("cat", "/etc/resolv.conf") == "nameserver 127.0.0.1\n"
+        case "forwarding-off-on-reload":
+            assert "ip_forward = 0" in host.reload_sysctls()
+        case "sid-programs":
+            assert "sudo-rs" in host.run("sh", "-c", "sudo --version 2>&1")
+            assert "uutils" in host.run("ls", "--version")
+
+
+def list_task_mtus(servers: Servers) -> list[str]:
+    return sorted(run_in_task(servers, "cat /sys/class/net/eth*/mtu").split())
 
 
 @contextmanager

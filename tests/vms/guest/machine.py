@@ -17,7 +17,7 @@ _SUITE = "trixie"
 _KERNEL = "linux-image-amd64"  # the cloud kernel has no 9p
 _DRIVERS = ("virtio_pci", "virtio_blk", "ext4", "9pnet_virtio", "9p", "overlay")
 _SHARED_DIRECTORIES = ("/etc", "/usr", str(REPO))
-_INHERITED_VARIABLES = ("PATH", "CI", "GOMAXPROCS", "SSL_CERT_FILE")
+_INHERITED_VARIABLES = ("PATH", "GOMAXPROCS", "SSL_CERT_FILE")
 _STEP_TIMEOUT = 1800  # seconds
 
 
@@ -33,6 +33,7 @@ def build_image(directory: Path, command: list[str]) -> VmImage:
     write_initramfs(image, tree, _list_boot_modules(tree))
 
     environment = [f"{name}={os.environ[name]}" for name in _INHERITED_VARIABLES if name in os.environ]
+    environment.append("CI=1")  # a test whose needs the guest lacks must fail
     (tree / "command").write_text(shlex.join(["/usr/bin/env", f"--chdir={REPO}", *environment, *command]))
     (tree / "shares").write_text("".join(f"share{n} {path}\n" for n, path in enumerate(_SHARED_DIRECTORIES)))
     shutil.copy(Path(__file__).with_name("init"), tree / "init")
