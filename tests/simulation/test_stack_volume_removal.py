@@ -2,9 +2,10 @@
 
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
-from common.model import Deployment, Node, Volume
+from common.model import Deployment, Node, Volume, VolumePlacement, VolumePlacementSpec
 from common.volume_retention import VolumeScope
 from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.plans.translate import prepare_deployment
@@ -76,6 +77,29 @@ def test_removed_stack_loses_only_declared_volumes_that_nothing_else_could_own()
 
     _, steps = plan_stack_removal(cluster.view, "shop_test", volumes=True, declared_volumes=["shop_test_data"])
     assert [step.name for step in steps] == ["shop_test_data"]
+
+
+@pytest.mark.parametrize(
+    ("other_stack", "replicas", "is_deleted"),
+    [("shop", ["second"], False), ("shop", [], True), ("blog", ["second"], True)],
+)
+def test_unused_volume_keeps_replicas_that_another_stack_may_own(
+    other_stack: str, replicas: list[str], is_deleted: bool
+) -> None:
+    cluster = Simulation()
+    cluster.add_node("node")
+    cluster.add_node("second")
+    deploy_stack(cluster, "shop_test", {"cache": {}})
+    name = "shop_test_data"
+    node = cluster.view.get(Node, "node")
+    description = replace(node.description, volumes=[name], volume_stacks=[other_stack, "shop_test"])
+    spec = VolumePlacementSpec(name=name, copies=len(replicas))
+    placement = VolumePlacement(id="placement", spec=spec, primary="node", replicas=replicas)
+    cluster.commit(PutObject(replace(node, description=description)), PutObject(placement))
+
+    changes, _ = plan_stack_removal(cluster.view, "shop_test", volumes=True, scope=VolumeScope(volumes=[name]))
+    requests = {change.object.spec.name for change in changes if isinstance(change.object, Volume)}
+    assert (name in requests) == is_deleted
 
 
 def test_files_select_a_volume_that_the_last_deploy_did_not_declare() -> None:

@@ -16,7 +16,7 @@ from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
 from manager.state.tasks.slots import EXITED_STATES
 from manager.state.tasks.specs import task_spec
-from manager.state.volumes.volumes import volumes_for_mount_source
+from manager.state.volumes.volumes import find_volume_placement, has_replica, volumes_for_mount_source
 from manager.store.base import Change, PutObject, StoreView
 
 
@@ -27,7 +27,20 @@ def select_deleted_volumes(
     if find_group_of_stack(view, stack):  # its file can declare another stack's volume without mounting it
         candidates = [name for name in candidates if name.startswith(f"{stack}_")]
     volumes = describe_named_volumes(view, stack, candidates, kept)
-    return [volume.name for volume in volumes if deletes_named_volume(volume, scope)]
+    deleted = (volume for volume in volumes if deletes_named_volume(volume, scope))
+    return [volume.name for volume in deleted if not _may_have_foreign_replicas(view, stack, volume)]
+
+
+def _may_have_foreign_replicas(view: StoreView, stack: str, volume: NamedVolume) -> bool:
+    """Return whether an unused volume has replicas, and a name that fits another stack, as `shop_test_data` fits `shop`.
+
+    The nodes check a volume's label before they delete it, but a request drops its replicas regardless.
+    """
+    placement = find_volume_placement(view, volume.name)
+    if volume.services or placement is None:
+        return False
+    is_replicated = bool(placement.replicas) or has_replica(view, placement)
+    return is_replicated and bool(_find_possible_owners(view, volume.name) - {stack})
 
 
 def describe_named_volumes(
@@ -59,13 +72,13 @@ def find_leftover_volumes(view: StoreView, stack: str, declared: Collection[str]
 
 
 def is_named_after_stack(view: StoreView, stack: str, volume: str) -> bool:
-    """Return whether this stack has the longest matching name, among those with data on the volume's nodes.
+    """Return whether this stack has the longest matching name, among those with data on the volume's nodes."""
+    return max(_find_possible_owners(view, volume), key=len, default="") == stack
 
-    The nodes check the volume's label before they delete it, but a request drops its replicas regardless.
-    """
+
+def _find_possible_owners(view: StoreView, volume: str) -> set[str]:
     stacks = {name for node in view.find(Node, "volume", volume) for name in node.description.volume_stacks}
-    matches = (name for name in stacks if volume.startswith(f"{name}_"))
-    return max(matches, key=len, default="") == stack
+    return {name for name in stacks if volume.startswith(f"{name}_")}
 
 
 def find_remaining_references(view: StoreView, volume: str, stack: str, kept: Collection[str]) -> list[Reference]:
