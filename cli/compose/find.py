@@ -277,8 +277,14 @@ class ProjectLoader:
         self, paths: Sequence[str], on_unset: UnsetCallback = ignore_unset_variable
     ) -> ProjectVariables:
         directory = project_directory(paths, self._options.directory)
+        return self._read_env_files(directory, self._options.env_files, on_unset)
+
+    def _read_env_files(
+        self, directory: str, env_files: Sequence[str] = (), on_unset: UnsetCallback = ignore_unset_variable
+    ) -> ProjectVariables:
+        is_selection = bool(self._needed_paths)
         return read_project_variables(
-            self._reader, directory, self._stored, self._shell, self._options.env_files, on_unset
+            self._reader, directory, self._stored, self._shell, env_files, on_unset, allows_unresolved=is_selection
         )
 
     def _with_commit(self, variables: ProjectVariables, paths: Sequence[str]) -> ProjectVariables:
@@ -298,7 +304,7 @@ class ProjectLoader:
 
         directory = os.path.abspath(options.directory)
         env_files = options.env_files if self._reads_file_list_from_env_files(directory) else ()
-        layers = read_project_variables(self._reader, directory, self._stored, self._shell, env_files).layers
+        layers = self._read_env_files(directory, env_files).layers
         env = layers.merge()
         if not env.get("COMPOSE_FILE"):
             return _find_default_files(options.directory), ""
@@ -313,7 +319,7 @@ class ProjectLoader:
             return True
         if not self._options.env_files or _find_directory_with(directory, BASE_FILE_NAMES):
             return False
-        layers = read_project_variables(self._reader, directory, self._stored, self._shell).layers
+        layers = self._read_env_files(directory).layers
         return not layers.merge().get("COMPOSE_FILE")
 
 
@@ -363,7 +369,7 @@ def is_in_compose_file(service: str) -> bool:
 
 def defined_service_names(options: ComposeProjectOptions) -> set[str]:
     """Return the service names in the project's files, without validating them. Raises CliError."""
-    return ProjectLoader(options).read_service_names()
+    return ProjectLoader(options).for_selection().read_service_names()
 
 
 def _find_default_files(start: str) -> list[str]:

@@ -10,6 +10,8 @@ from typing import NamedTuple
 from common.compose.ciphertext import has_ciphertext
 from common.composefile.budget import ComposeExpansionBudget
 from common.composefile.interpolate import (
+    MissingVariableError,
+    UnresolvedValue,
     UnsetCallback,
     escape_dollars,
     ignore_unset_variable,
@@ -71,14 +73,25 @@ def parse_dotenv(
     fallback: Mapping[str, str],
     on_unset: UnsetCallback = ignore_unset_variable,
     budget: ComposeExpansionBudget | None = None,
+    *,
+    allows_unresolved: bool = False,
 ) -> dict[str, str]:
-    """Return the variables of `text`. Names are looked up in `env`, in earlier lines, then in `fallback`. Raises InvalidArgument."""
+    """Return the variables of `text`. Names are looked up in `env`, in earlier lines, then in `fallback`. Raises InvalidArgument.
+
+    With `allows_unresolved`, a line that lacks a required variable yields an UnresolvedValue.
+    """
     variables: dict[str, str] = {}
     scope = ChainMap({**env}, variables, {**fallback})
     budget = budget or ComposeExpansionBudget()
     for entry in split_dotenv(text, path):
         if entry.text is not None:
-            variables[entry.name] = interpolate(entry.text, scope, entry.where, on_unset=on_unset, budget=budget)
+            try:
+                variables[entry.name] = interpolate(entry.text, scope, entry.where, on_unset=on_unset, budget=budget)
+            except MissingVariableError as error:
+                is_setting = entry.name.startswith("COMPOSE_")  # these apply even if no file refers to them
+                if is_setting or not allows_unresolved:
+                    raise
+                variables[entry.name] = UnresolvedValue.from_error(error)
         elif entry.name in scope:
             variables[entry.name] = scope[entry.name]
     return variables

@@ -37,6 +37,8 @@ class IncludeResolver:
         directory: str,
         budget: ComposeExpansionBudget,
         file_chain: tuple[str, ...] = (),
+        *,
+        allows_unresolved: bool = False,
     ) -> None:
         self._read, self._env, self._directory, self._budget, self._file_chain = (
             read,
@@ -46,6 +48,7 @@ class IncludeResolver:
             file_chain,
         )
         self._files = files
+        self._allows_unresolved = allows_unresolved  # see parse_dotenv()
         self.env_files: dict[str, dict[str, str]] = {}  # the variables that included projects got from each file
         self.contents: dict[str, str] = {}  # by "secrets.NAME" or "configs.NAME", what only those files provide
 
@@ -87,12 +90,18 @@ class IncludeResolver:
         env: dict[str, str] = {}
         for file in files or filter(self._files.has_value_file, [os.path.join(directory, ".env")]):
             earlier = env
-            env = earlier | parse_dotenv(self._files.read_text(file), file, self._env, earlier, budget=self._budget)
+            text = self._files.read_text(file)
+            env = earlier | parse_dotenv(
+                text, file, self._env, earlier, budget=self._budget, allows_unresolved=self._allows_unresolved
+            )
             self.env_files[file] = {name: value for name, value in env.items() if earlier.get(name) != value}
         env |= self._env
         merged: Content = {}
         for path in paths:
-            resolver = IncludeResolver(self._read, self._files, env, directory, self._budget, (*self._file_chain, path))
+            chain = (*self._file_chain, path)
+            resolver = IncludeResolver(
+                self._read, self._files, env, directory, self._budget, chain, allows_unresolved=self._allows_unresolved
+            )
             for content in self._read(path, env):
                 merged = merge_compose_maps(merged, resolver.resolve(content))
             self.env_files |= resolver.env_files

@@ -24,6 +24,23 @@ _BRACE = re.compile(r"[{}]")
 UnsetCallback = Callable[[str, str], None]  # called with the name of an unset variable and the path that uses it
 
 
+class MissingVariableError(ComposeError):
+    """Reports a ${NAME:?} without a value."""
+
+
+class UnresolvedValue(str):
+    """Stands for an env file's value that lacks a required variable. It is empty, and raises `error` in a setting that is needed."""
+
+    __slots__ = ("error",)
+    error: MissingVariableError
+
+    @classmethod
+    def from_error(cls, error: MissingVariableError) -> UnresolvedValue:
+        value = cls()
+        value.error = error
+        return value
+
+
 def ignore_unset_variable(name: str, location: str) -> None:
     """Do nothing; this is the default UnsetCallback."""
 
@@ -155,8 +172,17 @@ class _Interpolator(NamedTuple):
                 position = end + 1
         return "".join([*parts, text[position:]])
 
-    def _lookup(self, name: str, path: str) -> str:
+    def _is_needed(self, path: str) -> bool:
+        return self.needed_paths is None or bool(self.needed_paths.match(path))
+
+    def _read_value(self, name: str, path: str) -> str | None:
         value = self.env.get(name)
+        if isinstance(value, UnresolvedValue) and self._is_needed(path):
+            raise value.error
+        return value
+
+    def _lookup(self, name: str, path: str) -> str:
+        value = self._read_value(name, path)
         if value is None:
             self.on_unset(name, path)
         return self.budget.add_substitution(value or "", path)
@@ -168,19 +194,19 @@ class _Interpolator(NamedTuple):
         name, operator, rest = match[1], match[2] or "", body[match.end() :]
         if not operator:
             return self._lookup(name, path)
-        value = self.env.get(name)
+        value = self._read_value(name, path)
         is_set = bool(value) if operator.startswith(":") else value is not None
         if operator.endswith("+"):
             return self._expand(rest, path, depth + 1) if is_set else ""
         if is_set:
             return self.budget.add_substitution(value or "", path)
-        if operator.endswith("?") and self.needed_paths and not self.needed_paths.match(path):
+        if operator.endswith("?") and not self._is_needed(path):
             return ""
         if operator.endswith("?") and value is None and self.defers_required:
             return self._lookup(name, path)
         fallback = self._expand(rest, path, depth + 1)
         if operator.endswith("?"):
-            raise ComposeError(path, f"required variable {name} is missing a value: {fallback or 'set it'}")
+            raise MissingVariableError(path, f"required variable {name} is missing a value: {fallback or 'set it'}")
         return fallback
 
 

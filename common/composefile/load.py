@@ -242,7 +242,7 @@ def load_compose(
     with _locate_errors(files):
         if compose_mode:
             env = {**env, "COMPOSE_PROJECT_NAME": name or _project_name(files, env, directory)}
-        resolver = IncludeResolver(read, reader, env, directory, budget)
+        resolver = IncludeResolver(read, reader, env, directory, budget, allows_unresolved=bool(needed_paths))
         for file in files:
             merged = merge_compose_maps(merged, resolver.resolve(interpolate_document(file, env)))
         sections = _parse_sections(merged)

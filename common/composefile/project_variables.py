@@ -33,6 +33,8 @@ def read_project_variables(
     shell: Mapping[str, str],
     env_files: Sequence[str] = (),
     on_unset: UnsetCallback = ignore_unset_variable,
+    *,
+    allows_unresolved: bool = False,
 ) -> ProjectVariables:
     """Combine the stored and shell variables with `env_files`, or else with the directory's .env. Raises InvalidArgument."""
     shared = project_variables(stored.values)
@@ -46,7 +48,10 @@ def read_project_variables(
         imported = variables_of_file(stored.values, file) if env_files else {}
         values |= imported
         if not (imported or stored.has_empty_file(file)) or reader.has_value_file(path):
-            own = parse_dotenv(reader.read_text(path), path, outranking, {**shared, **values}, on_unset)
+            text = reader.read_text(path)
+            own = parse_dotenv(
+                text, path, outranking, {**shared, **values}, on_unset, allows_unresolved=allows_unresolved
+            )
             files[path] = [name for name, value in own.items() if value]
             values |= own
         if stored.preview_group:

@@ -68,7 +68,7 @@ def down(
     if names and rmi:
         raise CliError("--rmi applies to the whole stack and cannot be combined with service names")
     options = project_options_from(session, given)
-    loader = ProjectLoader(options)
+    loader = ProjectLoader(options).for_selection()
     name = loader.find_name(exit_code=1)
     if not options.name and not options.files:
         loader = with_stored_files(loader, fetch_stored_variables(session.client, name))
@@ -85,7 +85,7 @@ def down(
     selector = create_selector(session, loader)
 
     if names:
-        if selected := select_stack_services(session, options, names, skip_undeployed=True):
+        if selected := select_stack_services(session, options._replace(name=name), names, skip_undeployed=True):
             remove_with_dependents(
                 session.client,
                 name,

@@ -24,7 +24,7 @@ def list_project_images(client: DaemonClient, options: ComposeProjectOptions, *,
     """
     from cli.stack.build.images import gets_compose_tags, target_image_name  # a plain `down` needs no build client
 
-    project = with_stored_variables(client, ProjectLoader(options)).for_selection(with_images=True).load()
+    project = with_stored_variables(client, ProjectLoader(options).for_selection(with_images=True)).load()
     node = DeployTargetNode(client)
     tags = {
         name: target_image_name(node, project, name) if service.get("build") else str(service["image"])

@@ -92,3 +92,41 @@ def test_client_deletes_volumes_by_name_if_the_manager_ignores_the_scope(
 def test_missing_env_file_option_stops_the_removal(laptop: Checkout, requests: set[str]) -> None:
     assert "missing.env" in laptop.shoal("down -v --env-file missing.env", code=1)
     assert laptop.service("db")
+
+
+UNRESOLVED_DOTENV = "A=${MISSING:?}\nB=x${A}\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "deleted"), [("down", ""), ("down -v", "rows socket db web"), ("down -v db extra", "rows db")]
+)
+def test_down_ignores_unresolved_dotenv_values_that_select_nothing(
+    laptop: Checkout, requests: set[str], command: str, deleted: str
+) -> None:
+    laptop.write(
+        {
+            ".env": UNRESOLVED_DOTENV,
+            "compose.override.yaml": "{include: [included.yaml], services: {extra: {image: 'app:${B}'}}}",
+            "included.yaml": "services: {included: {image: app, environment: {A: '${A:?}'}}}",
+        }
+    )
+    assert "required variable MISSING" in laptop.shoal("up -d", code=1)
+    assert "removed" in laptop.shoal(command)
+    assert requests == set(deleted.split())
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"compose.override.yaml": "name: ${A:-shop}"},
+        {"compose.override.yaml": "volumes: {rows: {name: '${B:-shop_rows}'}}"},
+        {".env": UNRESOLVED_DOTENV + "COMPOSE_PROJECT_NAME=$A"},
+    ],
+)
+def test_unresolved_dotenv_value_in_a_name_stops_the_removal(
+    laptop: Checkout, requests: set[str], files: dict[str, str]
+) -> None:
+    laptop.write({".env": UNRESOLVED_DOTENV, **files})
+    assert ".env, line 1: required variable MISSING" in laptop.shoal("down -v", code=1)
+    assert laptop.service("db")
+    assert not requests
