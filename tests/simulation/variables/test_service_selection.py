@@ -239,3 +239,15 @@ def test_data_stores_on_one_volume_take_turns(laptop: Checkout) -> None:
 def test_stop_reports_a_named_service_that_the_files_lack(shop: Checkout) -> None:
     assert "do not enable" not in run(shop, "compose stop web")
     assert "do not enable: db" in run(shop, "compose -f second.yaml stop db")
+
+
+def test_wait_removes_only_its_own_project(shop: Checkout) -> None:
+    write_second_file(shop, "image: migrate")
+    run(shop, "up -d -f second.yaml")
+    run(shop, "compose -f second.yaml wait --down-project extra")
+    assert started(shop) == ENABLED
+
+
+def test_global_dry_run_removes_no_orphans(shop: Checkout) -> None:
+    assert "extra" in run(shop, "compose --dry-run -f second.yaml up -d --remove-orphans")
+    assert started(shop) == ENABLED
