@@ -13,6 +13,7 @@ from common.compose.names import STACK_LABEL
 from common.model import (
     Network,
     Node,
+    Preview,
     PreviewGroup,
     RegistryBlob,
     RegistryContent,
@@ -22,6 +23,7 @@ from common.model import (
     WebCertificate,
 )
 from manager.state.previews.previews import find_group_of_stack, find_preview, find_reserving_preview
+from manager.state.volumes.slot_volumes import find_volume_heir
 from manager.store.base import StoreView
 
 Governed = Service | Stack | Network | VolumePlacement | RegistryBlob | WebCertificate | Node
@@ -66,14 +68,32 @@ def owner_policy(view: StoreView, object: Governed) -> StackPolicy:
 
 
 def _find_owner(view: StoreView, object: Service | Stack | Network | VolumePlacement | RegistryBlob) -> str:
-    """Volumes and repositories record no stack, so they belong to the preview that reserves their name."""
+    """A repository records no stack. Like a volume without a record, it belongs to the preview that reserves its name."""
     if isinstance(object, Stack):
         return object.spec.name
     if isinstance(object, RegistryBlob):
         return find_reserving_preview(view, object.repository)
     if isinstance(object, VolumePlacement):
-        return find_reserving_preview(view, object.spec.name)
+        return _find_recorded_owner(view, object) or find_reserving_preview(view, object.spec.name)
     return object.spec.labels.get(STACK_LABEL, "")
+
+
+def _find_recorded_owner(view: StoreView, volume: VolumePlacement) -> str:
+    """Return the stack of an anonymous volume's service, or the preview that the volume's node reports for it, or ""."""
+    if volume.owner and (service := find_volume_heir(view, volume.owner.service_id)):
+        return service.spec.labels.get(STACK_LABEL, "")
+
+    node = view.get(Node, volume.primary)
+    reported = node.description.preview_volumes if node else {}
+    for preview_id, names in reported.items():
+        if volume.spec.name in names and (preview := view.get(Preview, preview_id)):
+            return preview.spec.name
+    return ""
+
+
+def has_stack_groups(view: StoreView) -> bool:
+    """Return whether the view shows a group or one of its members. Otherwise, its stacks all have production's policy."""
+    return any(view.all(PreviewGroup)) or any(view.all(Preview))
 
 
 def select_for_cluster_status(view: StoreView, objects: Iterable[G]) -> list[G]:

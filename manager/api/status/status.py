@@ -12,7 +12,7 @@ from common.api.response_values import optional_struct_json, optional_timestamp_
 from common.auth import caller
 from common.compose.service_names import display_service_name
 from common.errors import NotFound, Unavailable
-from common.model import EPOCH, Cluster, Node, Preview, PreviewGroup, Service, Stack, VolumePlacement
+from common.model import EPOCH, Cluster, Node, Service, Stack, VolumePlacement
 from common.model.stack import ROLLED_BACK
 from common.model.stop_reason import describe_stop_reason
 from common.reasons import ErrorCode
@@ -46,6 +46,7 @@ from manager.stacks.revisions import find_stack
 from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.stack_policy import (
+    has_stack_groups,
     owner_policy,
     select_for_cluster_status,
 )
@@ -81,8 +82,8 @@ class StatusApi(Endpoints):
             raise NotFound(f"nothing found in stack: {stack_name}", ("stack", stack_name), code=ErrorCode.NO_SUCH_STACK)
 
         stacks = _select_stacks(self._context.view, stack_name)
-        has_previews = any(self._context.view.all(PreviewGroup)) or any(self._context.view.all(Preview))
-        build = self._status_with_previews_json if has_previews and not stack_name else self._status_json
+        has_groups = has_stack_groups(self._context.view)
+        build = self._status_with_previews_json if has_groups and not stack_name else self._status_json
         checked_nodes = 0 if stack_name else view.count(Node)
         if len(services) + checked_nodes <= MAX_INLINE_SERVICES:
             status = build(view, services, stacks, stack_name, store_failure)

@@ -18,6 +18,7 @@ from manager.controllers.certificates.account import AcmeError
 from manager.controllers.certificates.persistence import update_certificate
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.proxy_config import affected_proxy_object_ids
+from manager.state.stack_policy import owner_policy
 from manager.state.vault import Vault
 from manager.state.web.certificate_budget import find_budget_wait
 from manager.state.web.web_certificates import get_web_config, names_in_use
@@ -108,7 +109,7 @@ class CertificateIssuer(Controller):
     async def sync(self, key: str) -> float | None:
         view = self._store.view()
         certificate = view.get(WebCertificate, key)
-        if certificate is None or bool(certificate.preview_group) != self.serves_previews:
+        if certificate is None or bool(owner_policy(view, certificate).group) != self.serves_previews:
             self._next_ari_check.pop(key, None)
             return None
         if await self._clean_up_records(view, certificate):

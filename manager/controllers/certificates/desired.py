@@ -61,7 +61,7 @@ class _Requester(NamedTuple):
     """Identifies who needs a hostname: production, a preview group, or one of its previews."""
 
     group: str = ""
-    preview: str = ""
+    member: str = ""
 
 
 _PRODUCTION = _Requester()
@@ -73,10 +73,10 @@ def reconcile_certificates(view: StoreView) -> Iterator[Change]:
     production_names = {*required.get(_PRODUCTION, ())}
     certificates = []
     for certificate in view.all(WebCertificate):
-        has_expired = _retention_end(certificate) <= view.now and not certificate.dns_records
+        has_expired = _retention_end(view, certificate) <= view.now and not certificate.dns_records
         if has_expired and not is_certificate_referenced(view, certificate):
             yield DeleteObject(certificate)
-        elif certificate.preview_group and production_names.intersection(certificate.spec.names):
+        elif owner_policy(view, certificate).group and production_names.intersection(certificate.spec.names):
             adopted = replace(certificate, preview_group="", ordered_at=EPOCH)
             certificates.append(adopted)
             yield PutObject(adopted)
@@ -84,16 +84,16 @@ def reconcile_certificates(view: StoreView) -> Iterator[Change]:
             certificates.append(certificate)
 
     for requester in sorted(required):  # production and groups come before the previews that their wildcards cover
-        usable = [each for each in certificates if requester.group or not each.preview_group]
+        usable = [each for each in certificates if requester.group or not owner_policy(view, each).group]
         for names in _batch_hostnames(_find_missing_hostnames(view, required[requester], usable)):
             new = replace(_new_certificate(names), preview_group=requester.group)
             certificates.append(new)
             yield PutObject(new)
 
 
-def _retention_end(certificate: WebCertificate) -> datetime:
+def _retention_end(view: StoreView, certificate: WebCertificate) -> datetime:
     """Return until when an unreferenced certificate is kept: while it is valid, or while it counts against a group's budget."""
-    return certificate.ordered_at + WEEK if certificate.preview_group else certificate.not_after
+    return certificate.ordered_at + WEEK if owner_policy(view, certificate).group else certificate.not_after
 
 
 def _hostnames_by_requester(view: StoreView) -> dict[_Requester, list[str]]:

@@ -6,6 +6,7 @@ import pytest
 
 from common.compose.names import STACK_LABEL
 from common.model import (
+    Node,
     Preview,
     PreviewGroup,
     PreviewGroupSpec,
@@ -18,6 +19,7 @@ from common.model import (
     Stack,
     VolumePlacement,
 )
+from common.model.slot_pin import AnonymousVolume
 from common.protocol.checkup import STOP_IMPACT_PATH
 from manager.api.status.status import PATH
 from manager.controllers.notifications.alert_rules import alert_resolution_message, build_alerts
@@ -26,6 +28,7 @@ from manager.findings.finding import Category, Finding, Kind, SubjectType
 from manager.findings.separate_alerts import with_separate_alert
 from manager.state.stack_policy import (
     PRODUCTION_POLICY,
+    owner_policy,
     stack_policy,
 )
 from manager.store.base import PutObject
@@ -123,3 +126,18 @@ async def test_policy_follows_the_record_and_otherwise_the_name(manager: Api) ->
     assert stack_policy(view, "unnumbered").group == "pr"
     assert stack_policy(view, "pr-7").group == "pr"
     assert stack_policy(view, "shop-7") == PRODUCTION_POLICY
+
+
+async def test_volume_has_the_policy_of_its_recorded_owner(manager: Api) -> None:
+    await put(manager, GROUP, Preview(id="second", spec=PreviewSpec(name="pr-2", group="pr")))
+    view = manager.store.view()
+    named = Shop(view).only(VolumePlacement)
+    anonymous = changed(named, spec__name="a" * 64)
+    owner = AnonymousVolume(service_id=Shop(view).only(Service).id)
+    assert owner_policy(view, named).member == "pr-1"
+    assert owner_policy(view, anonymous) == PRODUCTION_POLICY
+    assert owner_policy(view, changed(anonymous, owner=owner)).member == "pr-1"
+
+    node = view.get(Node, named.primary)
+    await put(manager, changed(node, description__preview_volumes={"second": [anonymous.spec.name]}))
+    assert owner_policy(manager.store.view(), anonymous).member == "pr-2"
