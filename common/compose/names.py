@@ -16,6 +16,7 @@ COMPOSE_MODE_LABEL = "shoal.as-project"  # marks a service that is parsed, stopp
 RETAINS_DATA_LABEL = "shoal.retains-data"  # replaces COMPOSE_MODE_LABEL when another client deploys a service with data
 VOLUMES_RENEWED_LABEL = "shoal.volumes-renewed"  # the service version at which anonymous volumes were last recreated
 SHARED_LABEL = "shoal.shared"  # set by an admin to share a network, secret or config with all stacks
+CONFINED_LABEL = "shoal.confined"  # on a container: its task belongs to a deploy user or a preview
 PREVIEW_DEFAULTS_LABEL = "shoal.preview-defaults"  # on a service: the limits and constraints that its group added
 OWNER_VERSIONS_LABEL = "shoal.volumes-from"  # on a container: SERVICE_ID.VERSION of each service in `volumes_from`
 READY_TIMEOUT_LABEL = "shoal.ready-timeout"  # on a service: the seconds that a new task has to become ready

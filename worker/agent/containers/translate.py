@@ -12,7 +12,7 @@ from itertools import filterfalse
 
 import msgspec
 
-from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
+from common.compose.names import CONFINED_LABEL, SERVICE_ID_LABEL, STACK_LABEL
 from common.errors import InvalidArgument, Unsupported
 from common.host.oom import EXPENDABLE_OOM_SCORE_ADJUSTMENT
 from common.limits import INT64
@@ -99,6 +99,7 @@ def task_labels(task: Task) -> dict[str, str]:
     return {
         **({STACK_LABEL: stack} if stack else {}),
         **preview_labels(task.preview_id),
+        **({CONFINED_LABEL: ""} if task.confined else {}),
         "com.docker.swarm.node.id": task.node_id,
         SERVICE_ID_LABEL: task.service_id,
         SERVICE_NAME_LABEL: service_name(task),

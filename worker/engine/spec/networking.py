@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from common.compose.names import STACK_LABEL
+from common.compose.names import CONFINED_LABEL, STACK_LABEL
 from common.compose.service_names import CONTAINER_NUMBER_LABEL
 from common.errors import Conflict, NotFound
 from common.model.container import ContainerConfig, EndpointSettings
@@ -34,6 +34,7 @@ def sandbox_spec(container: Container, links: tuple[ExtraHost, ...], user_namesp
         extra_hosts=tuple(host.extra_hosts or ()),
         links=links,
         assigned=TASK_LABEL in config.labels,
+        confined=CONFINED_LABEL in config.labels,
         privileged=host.privileged,
         user_namespace=user_namespace,
         stack=config.labels.get(STACK_LABEL, ""),

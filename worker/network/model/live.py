@@ -141,16 +141,22 @@ class LiveNetwork:
             gateway6=self._gateway(allocated, 6),
             sysctls=sysctls,
             dns_names=self._local_dns_names(spec, settings),
+            fallback_name=self._fallback_name(spec),
             settings=settings,
         )
         self._store_endpoint(spec, endpoint)
         return endpoint
 
+    def _fallback_name(self, spec: NetworkSandboxSpec) -> str:
+        """Return a confined task's custom hostname on a shared network, where it could capture another stack's traffic."""
+        is_shared = self.cluster and SHARED_LABEL in self.model.spec.labels
+        is_custom = spec.hostname != spec.container_id[:12]
+        return spec.hostname.lower() if spec.confined and is_shared and is_custom else ""
+
     def _local_dns_names(self, spec: NetworkSandboxSpec, settings: EndpointSettings) -> list[str]:
-        """On a network that all stacks share, only the managers publish a task's hostname, because it can be another stack's name."""
         if not self.embedded_dns:
             return []
-        if spec.assigned and self.cluster and SHARED_LABEL in self.model.spec.labels:
+        if self._fallback_name(spec):
             spec = msgspec.structs.replace(spec, hostname="")
         return container_dns_names(spec, settings)
 

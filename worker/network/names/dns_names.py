@@ -7,7 +7,7 @@ them for the resolver. worker/network/resolver/names.py describes the record kin
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -19,17 +19,23 @@ RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
 
 
+class _Fallback(NamedTuple):
+    stack: str
+    addresses: list[str]
+
+
 class DnsNameTable:
     """Holds the DNS records. Local containers are updated individually; services and remote containers are replaced as full sets."""
 
     def __init__(self) -> None:
         self._containers: dict[str, dict[str, dict[str, list[str]]]] = {}  # network, name, container → addresses
         self._owners: dict[str, dict[str, str]] = {}  # network, address → container name
+        self._fallbacks: dict[tuple[str, str], dict[str, _Fallback]] = {}  # by network and name, then by container
         self._services: RecordLayer = {}
         self._remote_containers: RecordLayer = {}
         self._dirty_keys: dict[tuple[str, str, str], None] = {}
 
-    def add(self, container_id: str, endpoint: NetworkEndpoint) -> None:
+    def add(self, container_id: str, endpoint: NetworkEndpoint, stack: str = "") -> None:
         addresses = _endpoint_addresses(endpoint)
         names = self._containers.setdefault(endpoint.network_id, {})
         for name in map(str.lower, endpoint.dns_names):
@@ -39,6 +45,10 @@ class DnsNameTable:
             owners = self._owners.setdefault(endpoint.network_id, {})
             owners.update(dict.fromkeys(addresses, endpoint.dns_names[0]))
             self._mark_dirty(endpoint.network_id, "owners", *addresses)
+        if endpoint.fallback_name:
+            fallbacks = self._fallbacks.setdefault((endpoint.network_id, endpoint.fallback_name), {})
+            fallbacks[container_id] = _Fallback(stack, addresses)
+            self._mark_dirty(endpoint.network_id, "names", endpoint.fallback_name)
 
     def remove(self, container_id: str, endpoint: NetworkEndpoint) -> None:
         names = self._containers.get(endpoint.network_id, {})
@@ -51,6 +61,11 @@ class DnsNameTable:
         for address in _endpoint_addresses(endpoint):
             self._owners.get(endpoint.network_id, {}).pop(address, None)
             self._mark_dirty(endpoint.network_id, "owners", address)
+        if fallbacks := self._fallbacks.get((endpoint.network_id, endpoint.fallback_name)):
+            fallbacks.pop(container_id, None)
+            if not fallbacks:
+                del self._fallbacks[endpoint.network_id, endpoint.fallback_name]
+            self._mark_dirty(endpoint.network_id, "names", endpoint.fallback_name)
 
         if not names:
             self._containers.pop(endpoint.network_id, None)
@@ -72,6 +87,8 @@ class DnsNameTable:
                 for name in (endpoint.service_name, *endpoint.aliases, *endpoint.stack_aliases):
                     records["names"][single_replica_key(endpoint.service_name, name)] = []
         self._mark_differences(self._services, layer)
+        for network, name in self._fallbacks:
+            self._mark_dirty(network, "names", name)
         self._services = layer
 
     def set_remote_containers(self, peers: Iterable[Peer]) -> None:
@@ -109,6 +126,9 @@ class DnsNameTable:
             self._mark_dirty(network, "owners", *owners)
         for layer in (self._services, self._remote_containers):
             self._mark_differences({}, layer)
+        for network, name in self._fallbacks:
+            if self._fallback_addresses(network, name):
+                self._mark_dirty(network, "names", name)
         return self.pop_changes()
 
     def _build_changes(self, dirty: Iterable[tuple[str, str, str]]) -> RecordChanges:
@@ -120,6 +140,12 @@ class DnsNameTable:
     def _mark_dirty(self, network: str, kind: str, *keys: str) -> None:
         for key in keys:
             self._dirty_keys[network, kind, key] = None
+
+    def _fallback_addresses(self, network: str, name: str) -> list[list[str]]:
+        """Omit a container whose own stack has a service of this name, which must not resolve for other stacks."""
+        taken = self._services.get(network, {}).get("names", {})
+        fallbacks = self._fallbacks.get((network, name), {}).values()
+        return [each.addresses for each in fallbacks if stack_record_key(each.stack, name) not in taken]
 
     def _mark_differences(self, before: RecordLayer, after: RecordLayer) -> None:
         for network in before.keys() | after.keys():
@@ -134,6 +160,7 @@ class DnsNameTable:
             local = self._containers.get(network, {}).get(key)
             lists = [*local.values()] if local is not None else []
             lists += [addresses for addresses in layered if addresses is not None]
+            lists = lists or self._fallback_addresses(network, key)
             return [*dict.fromkeys(a for addresses in lists for a in addresses)] if lists else None
         if kind == "owners" and (owner := self._owners.get(network, {}).get(key)) is not None:
             return owner

@@ -87,7 +87,7 @@ class SandboxDns:
 
     def register(self, record: SandboxRecord) -> None:
         for endpoint in record.endpoints:
-            self._names.add(record.id, endpoint)
+            self._names.add(record.id, endpoint, record.spec.stack)
         self.resolver.send_changes()
 
     async def set_services(self, endpoints: Iterable[ServiceEndpoint]) -> None:

@@ -334,13 +334,42 @@ def test_query_defaults() -> None:
 
 
 @pytest.mark.parametrize(
-    ("label", "is_task", "is_published"),
-    [(SHARED_LABEL, True, False), (SHARED_LABEL, False, True), ("other", True, True)],
+    ("label", "confined", "hostname", "resolves_to_task"),
+    [
+        (SHARED_LABEL, True, "driver", True),
+        (SHARED_LABEL, True, "db", False),
+        (SHARED_LABEL, True, "Shop_DB", False),
+        (SHARED_LABEL, True, "cache", False),
+        (SHARED_LABEL, False, "driver", True),
+        (SHARED_LABEL, False, "db", True),
+        ("other", True, "db", True),
+    ],
 )
-def test_node_omits_a_tasks_hostname_on_a_shared_network(label: str, is_task: bool, is_published: bool) -> None:
+def test_task_hostname_resolves_unless_it_is_confined_and_takes_a_shared_name(
+    label: str, confined: bool, hostname: str, resolves_to_task: bool
+) -> None:
     ipam = IPAM(config=[IPAMPool(subnet="10.0.1.0/24", gateway="10.0.1.1")])
     model = Network(id="n" * 25, spec=NetworkSpec(name="infra", driver="overlay", labels={label: ""}), ipam=ipam)
-    sandbox = NetworkSandboxSpec(container_id="c" * 64, name="staging_db.1", hostname="db", assigned=is_task)
-
+    zones = [NetworkDnsZone(model.id, "infra")]
+    sandbox = NetworkSandboxSpec(container_id="c" * 64, name="job", hostname=hostname, assigned=True, confined=confined)
     allocated = LiveNetwork(model, cluster=True).allocate_endpoint(sandbox, EndpointSettings(), set())
-    assert ("db" in allocated.dns_names) == is_published
+    address = allocated.ipv4.partition("/")[0]
+    synced = SyncedNames()
+
+    def resolve() -> list[str]:
+        names = synced.names
+        assert names.checksums() == synced.table.checksums()
+        return names.resolve(hostname.lower(), zones, "blog") or []
+
+    synced.table.add("c", allocated, "staging")
+    assert resolve() == [address]
+
+    other = ServiceEndpoint(service_id="a", service_name="shop_db", network_id=model.id, stack="shop", aliases=["db"])
+    own = ServiceEndpoint(
+        service_id="b", service_name="staging_cache", network_id=model.id, stack="staging", stack_aliases=("cache",)
+    )
+    synced.table.set_services([other, own])
+    assert (address in resolve()) == resolves_to_task
+
+    synced.table.remove("c", allocated)
+    assert not resolve()
