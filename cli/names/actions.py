@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
@@ -11,7 +11,7 @@ from cli.api.urls import CLUSTER_PATH, object_path
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
 from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
-from cli.names.services import Service, is_one_off, service_stack_name
+from cli.names.services import Service, is_one_off
 from cli.service.health import (
     ServiceHealth,
     fetch_service_health,
@@ -19,8 +19,6 @@ from cli.service.health import (
 )
 from cli.service.progress import LIVE_STATES, current_tasks
 from cli.show.status_area import StatusLines
-from common.compose.names import STACK_LABEL
-from common.compose.service_names import cluster_service_name
 from common.reasons import UNHEALTHY_REASONS, Reason
 
 if TYPE_CHECKING:
@@ -139,11 +137,11 @@ def restart_services_in_order(
     timeout: int | None,
     signal: str | None,
     *,
-    dependents: bool = True,
+    dependents: Iterable[Service] = (),
 ) -> None:
     """Restart containers in place, one at a time, waiting for each to become healthy. Exited tasks run again."""
     services = _without_one_offs(services)
-    for service in sort_by_dependencies(_with_restart_dependents(client, services) if dependents else services):
+    for service in sort_by_dependencies([*services, *dependents]):
         tasks = running_tasks(client, service)
         for task in tasks:
             container = task_container_id(task)
@@ -159,23 +157,6 @@ def restart_services_in_order(
 def _without_one_offs(services: Iterable[Service]) -> list[Service]:
     """Omit the jobs of `shoal compose run`, whose commands must not run twice."""
     return [service for service in services if not is_one_off(service)]
-
-
-def _with_restart_dependents(client: DaemonClient, services: Iterable[Service]) -> list[Service]:
-    """Add the services of the same stacks that depend on one of `services` with `restart: true`."""
-    by_name = {service["Spec"]["Name"]: service for service in services}
-    for stack in {service_stack_name(service) for service in by_name.values()} - {""}:
-        others = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
-        for _ in others:  # repeat to include transitive dependents
-            by_name |= {
-                other["Spec"]["Name"]: other for other in others if _is_restart_dependent(other, stack, by_name)
-            }
-    return [*by_name.values()]
-
-
-def _is_restart_dependent(service: Service, stack: str, restarted: Container[str]) -> bool:
-    dependencies = service["Spec"].get("DependsOn") or ()
-    return any(dep.get("Restart") and cluster_service_name(stack, dep["Service"]) in restarted for dep in dependencies)
 
 
 def wait_task_exit_codes(client: DaemonClient, services: Iterable[Service]) -> Iterator[int]:

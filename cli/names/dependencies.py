@@ -41,6 +41,20 @@ def find_dependents(services: Iterable[Service], candidates: Iterable[Service]) 
     return dependents
 
 
+def find_restart_dependents(services: Iterable[Service], candidates: Iterable[Service]) -> list[Service]:
+    """Like `find_dependents`, but follow only the dependencies with `restart: true`."""
+    names = {service["Spec"]["Name"] for service in services}
+    dependents = []
+    for candidate in sort_by_dependencies(candidates):
+        spec = candidate["Spec"]
+        keys = (dependency["Service"] for dependency in spec.get("DependsOn") or () if dependency.get("Restart"))
+        followed = {cluster_service_name(service_stack_name(candidate), key) for key in keys}
+        if spec["Name"] not in names and followed & names:
+            names.add(spec["Name"])
+            dependents.append(candidate)
+    return dependents
+
+
 def find_dependencies(
     services: Iterable[Service], candidates: Iterable[Service], *, only_blocking: bool
 ) -> list[Service]:

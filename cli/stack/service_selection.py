@@ -17,7 +17,7 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ProjectLoader
 from cli.escape import echo
-from cli.names.dependencies import find_dependencies, list_dependency_keys
+from cli.names.dependencies import find_dependencies, find_restart_dependents, list_dependency_keys
 from cli.names.services import Service, compose_service_name, is_one_off
 from cli.service.health import fetch_service_health
 from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
@@ -54,6 +54,18 @@ class ServiceSelector:
         if skipped := self.selection.not_started:
             echo(describe_not_started(skipped), err=True)
         return [service for service in self._select_own() if compose_service_name(service) not in skipped]
+
+    def select_restart_dependents(self, named: Sequence[Service]) -> list[Service]:
+        """Return the services that restart with the `named` ones."""
+        dependents = find_restart_dependents(named, self._services.values())
+        if not dependents:
+            return []
+
+        skipped = self.selection.not_started.intersection(map(compose_service_name, dependents))
+        if skipped:
+            echo(describe_not_started(skipped), err=True)
+        remaining = (service for service in dependents if compose_service_name(service) not in skipped)
+        return find_restart_dependents(named, remaining)
 
     def select_to_stop(self, ids: Collection[str] | None = None) -> list[Service]:
         """Return the services to stop or remove, among those with these IDs."""

@@ -22,6 +22,7 @@ from cli.session import CliSession
 from cli.show.logs import stream_logs
 from cli.stack.current import (
     announce_remote_project,
+    create_selector,
     current_project_name,
     find_project_services,
     find_services_to_start,
@@ -126,5 +127,6 @@ def _start_dependencies(session: CliSession, services: list[Service]) -> None:
 def restart(session: CliSession, no_deps: bool, timeout: int | None, names: tuple[str, ...]) -> None:
     announce_remote_project(session)
     services = find_services_to_start(session, names)
-    restart_services_in_order(session.client, services, timeout, None, dependents=bool(names) and not no_deps)
+    dependents = create_selector(session).select_restart_dependents(services) if names and not no_deps else []
+    restart_services_in_order(session.client, services, timeout, None, dependents=dependents)
     warn_about_undeployed_files(session.client, project_options_from(session, {}), services)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,12 +17,13 @@ from cli.flags.shared import stop_timeout_option
 from cli.names.actions import kill_tasks, restart_services_in_order, stop_services_and_wait, wait_task_exit_codes
 from cli.names.arguments import name_argument, names_argument
 from cli.names.containers import run_on_container_or_services, running_tasks, task_container_id
-from cli.names.services import Service, ServiceOrStackMatch
+from cli.names.services import Service, ServiceOrStackMatch, service_stack_name
 from cli.session import CliSession
 from cli.show.objects import for_each_name, remove_each
 from cli.stack.arguments import project_targets_argument, targets_argument
 from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.undeployed_files import warn_about_undeployed_files
+from common.compose.names import STACK_LABEL
 
 if TYPE_CHECKING:
     from cli.stack.service_selection import ServiceSelector
@@ -55,6 +56,15 @@ def apply_to_current_project(session: CliSession, action: Callable[[ServiceSelec
     announce_remote_target(session, "Stack", match.stack)
     action(create_selector(session))
     print(match.stack)
+
+
+def _select_restart_dependents(session: CliSession, services: list[Service]) -> Iterator[Service]:
+    from cli.stack.service_selection import ServiceSelector
+
+    for stack in set(map(service_stack_name, services)) - {""}:
+        listed = session.client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
+        loader = ProjectLoader(ComposeProjectOptions(name=stack))
+        yield from ServiceSelector(session.client, stack, loader, listed).select_restart_dependents(services)
 
 
 def select_matched_to_start(client: DaemonClient, match: ServiceOrStackMatch) -> list[Service]:
@@ -121,12 +131,13 @@ def restart(session: CliSession, signal: str | None, timeout: int | None, names:
     """
     client = session.client
 
-    def restart_services(services: list[Service], *, dependents: bool = False) -> None:
+    def restart_services(services: list[Service], *, dependents: Iterable[Service] = ()) -> None:
         restart_services_in_order(client, services, timeout, signal, dependents=dependents)
         warn_about_undeployed_files(client, ComposeProjectOptions(), services)
 
     def restart_match(match: ServiceOrStackMatch) -> None:
-        restart_services(select_matched_to_start(client, match), dependents=not match.stack)
+        dependents = () if match.stack else _select_restart_dependents(session, match.services)
+        restart_services(select_matched_to_start(client, match), dependents=dependents)
 
     def restart_container(name: str) -> None:
         client.post(object_path("containers", name, "restart"), t=timeout, signal=signal)

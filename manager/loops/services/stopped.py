@@ -11,7 +11,15 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState, Version
 from common.model.stop_reason import StopReason
-from manager.state.tasks.slots import is_slot_finished, is_task_stopped, remove_task, should_task_run, shut_down_task
+from common.reasons import Reason
+from manager.state.tasks.slots import (
+    group_by_slot,
+    is_slot_finished,
+    is_task_stopped,
+    remove_task,
+    should_task_run,
+    shut_down_task,
+)
 from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject, StoreView
 
@@ -45,3 +53,17 @@ def disregard_finished_task(view: StoreView, task: Task) -> Task:
 
 def is_disregarded(task: Task) -> bool:
     return task.spec_version == _DISREGARDED
+
+
+def has_exited(view: StoreView, service: Service) -> bool:
+    """Return whether all of the service's tasks have ended on their own and for good, even if it was stopped afterward."""
+    if service.spec.schedule:
+        return False
+    slots = group_by_slot(view.find(Task, "service", service.id)).values()
+    return bool(slots) and all(_has_slot_exited(service, tasks) for tasks in slots)
+
+
+def _has_slot_exited(service: Service, tasks: list[Task]) -> bool:
+    if tasks[-1].status.reason == Reason.STOPPED_BY_USER:
+        return False
+    return is_disregarded(tasks[-1]) or is_slot_finished(service, tasks)

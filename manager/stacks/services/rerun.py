@@ -10,8 +10,7 @@ from common.compose.service_names import compose_service_key
 from common.errors import Conflict, InvalidArgument
 from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
-from common.reasons import Reason
-from manager.loops.services.stopped import disregard_finished_task, is_disregarded
+from manager.loops.services.stopped import disregard_finished_task, has_exited
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.state.services.dependencies import is_replacing_tasks
 from manager.state.services.released_ports import has_released_ports
@@ -72,20 +71,6 @@ def finished_tasks(view: StoreView, service: Service) -> list[Task]:
             return []
     slots = group_by_slot(candidates).values()
     return [tasks[-1] for tasks in slots if not any(map(should_task_run, tasks)) and is_slot_finished(service, tasks)]
-
-
-def has_exited(view: StoreView, service: Service) -> bool:
-    """Return whether all of the service's tasks have ended on their own and for good, even if it was stopped afterward."""
-    if service.spec.schedule:
-        return False
-    slots = group_by_slot(view.find(Task, "service", service.id)).values()
-    return bool(slots) and all(_has_slot_exited(service, tasks) for tasks in slots)
-
-
-def _has_slot_exited(service: Service, tasks: list[Task]) -> bool:
-    if tasks[-1].status.reason == Reason.STOPPED_BY_USER:
-        return False
-    return is_disregarded(tasks[-1]) or is_slot_finished(service, tasks)
 
 
 def list_exited_services(view: StoreView, stack: str) -> list[str]:

@@ -251,3 +251,23 @@ def test_wait_removes_only_its_own_project(shop: Checkout) -> None:
 def test_global_dry_run_removes_no_orphans(shop: Checkout) -> None:
     assert "extra" in run(shop, "compose --dry-run -f second.yaml up -d --remove-orphans")
     assert started(shop) == ENABLED
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["compose restart db", "compose -p shop restart db", "service update -d --force shop_db", "up -d --force-recreate"],
+)
+def test_restarted_dependency_reruns_only_enabled_jobs(shop: Checkout, command: str) -> None:
+    shop.write({"compose.override.yaml": "services: {setup: {links: [db]}}"})
+    run(shop, "up -d -y setup restore")
+    restores = task_ids(shop, "restore")
+    setups = task_ids(shop, "setup")
+
+    output = run(shop, command)
+    shop.cluster.wait(60)
+    assert task_ids(shop, "restore") == restores
+    assert task_ids(shop, "setup") != setups
+    assert ("not running restore again" in output) == ("restart" in command)
+
+    run(shop, "compose --profile tools restart db")
+    assert len(task_ids(shop, "restore") - restores) == 1
