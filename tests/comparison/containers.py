@@ -47,11 +47,16 @@ class ContainerView:
             return "nothing"
         if not volume or "_path." in volume:
             return "project path"
-        return "anonymous" if re.fullmatch("[0-9a-f]{64}", volume) else volume
+        return "anonymous" if is_anonymous_volume(volume) else volume
 
     def find_token(self, token: str) -> tuple[str, ...]:
         """Return the directories in which the container sees the token."""
         return tuple(path for path in DATA_PATHS if f"{path}/{token}" in self.tokens)
+
+
+def is_anonymous_volume(name: str) -> bool:
+    """Decide by the name, because Docker 26 fails to label the anonymous volumes that a compose file declares."""
+    return bool(re.fullmatch("[0-9a-f]{64}", name))
 
 
 def create_image_archive(name: str) -> bytes:

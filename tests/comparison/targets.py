@@ -17,14 +17,13 @@ from typing import Any
 from common.compose.names import STACK_LABEL
 from examples.lab.processes import load_factor
 from tests.comparison.command import split_service_name
-from tests.comparison.containers import ContainerView, create_image_archive, read_container
+from tests.comparison.containers import ContainerView, create_image_archive, is_anonymous_volume, read_container
 from tests.comparison.project import IMAGE_VOLUMES, RESTORE_JOB
 from tests.harness import warm
 from tests.harness.daemon import REPO, Daemon, daemon
 from tests.harness.docker_engine import docker_engine
 from tests.harness.laptop import DEVELOPMENT_FLAGS
 from tests.harness.release import install_release
-from worker.volumes.base import ANONYMOUS_LABEL
 
 COMMAND_TIMEOUT = 180
 _DOCKER_FLAGS = ("--iptables=false", "--default-address-pool=base=172.20.0.0/16,size=24")  # the default has 30 networks
@@ -143,8 +142,8 @@ class Target:
         self._prune_by_label("com.docker.compose.project", projects, includes_named=includes_named)
 
         # Docker gives anonymous volumes no label of their project, so no filter could confine their prune.
-        unused = self.engine.call_api("/volumes", filters={"dangling": ["true"], "label": [ANONYMOUS_LABEL]})
-        for name in volumes & {volume["Name"] for volume in unused["Volumes"]}:
+        unused = self.engine.call_api("/volumes", filters={"dangling": ["true"]})
+        for name in volumes & {volume["Name"] for volume in unused["Volumes"] if is_anonymous_volume(volume["Name"])}:
             self.engine.call_api(f"/volumes/{name}", "DELETE")
 
     def _prune_by_label(self, label: str, values: set[str], *, includes_named: bool) -> None:

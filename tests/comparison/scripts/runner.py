@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Timer
 
+from examples.lab.processes import load_factor
 from tests.comparison.command import parse_command
 from tests.comparison.history import NodeHistory
 from tests.comparison.mismatches import Check
@@ -100,7 +101,7 @@ class ScriptRunner(SequenceRunner):
 def _interrupt_up(target: Target, project: str, service: str) -> Result:
     output = ""
     with target.start_command(project, ["up", service]) as process:
-        deadline = Timer(COMMAND_TIMEOUT, process.kill)
+        deadline = Timer(COMMAND_TIMEOUT * load_factor(), process.kill)
         deadline.start()
         for line in process.stdout:
             output += line
