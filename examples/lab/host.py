@@ -205,10 +205,6 @@ class Host:
         configure_host(self, name)
         self._profile_file.write_text(name)
 
-    def reload_sysctls(self) -> str:
-        """Run `sysctl --system` and return its output. Only forwarding is set, because other settings would change this machine."""
-        return self.run("sysctl", "--system", "--pattern", r"^net\.ipv[46]\.(ip_forward|conf\.all\.forwarding)$")
-
     def spawn(self) -> None:
         """Boot the host and start shoald as needed, without waiting for it."""
         self.boot()

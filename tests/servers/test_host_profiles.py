@@ -11,7 +11,7 @@ import pytest
 
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE, OUTSIDE6, LabError
-from examples.lab.profiles.conditions import PRIVATE_INTERFACE, PROFILES, SMALL_MTU
+from examples.lab.profiles.conditions import PRIVATE_INTERFACE, PROFILES, SMALL_MTU, reload_provider_sysctls
 from tests.harness.images import BUSYBOX
 from tests.harness.pebble import pebble
 from tests.harness.servers import Servers, bare_servers
@@ -66,8 +66,7 @@ def test_first_hour(profile: str, tmp_path: Path, release_cache: Path) -> None:
         laptop.shoal("volume", "backup", "shop_data", "--to", "offsite")
         run_in_task(servers, "echo second >>/data/orders")
 
-        servers.lab.each(assert_profile_is_in_effect)
-        servers.lab.each(Host.reload_sysctls)
+        servers.lab.each(exercise_profile)
         assert_site_works(servers)
 
         mtus = list_task_mtus(servers)
@@ -104,7 +103,8 @@ def create_cluster(servers: Servers, release_cache: Path) -> None:
         shutil.copytree(first.root / RELEASES, cached, symlinks=True)
 
 
-def assert_profile_is_in_effect(host: Host) -> None:
+def exercise_profile(host: Host) -> None:
+    """Trigger the profile's condition, and assert that it holds."""
     advertised = host.docker("info", "--format", "{{.Swarm.NodeAddr}}").strip()
     match host.profile:
         case "hairpin-nat":
@@ -121,7 +121,7 @@ def assert_profile_is_in_effect(host: Host) -> None:
         case "loopback-resolver":
             assert host.run("cat", "/etc/resolv.conf") == "nameserver 127.0.0.1\n"
         case "forwarding-off-on-reload":
-            assert "ip_forward = 0" in host.reload_sysctls()
+            assert "ip_forward = 0" in reload_provider_sysctls(host)
         case "sid-programs":
             assert "sudo-rs" in host.run("sh", "-c", "sudo --version 2>&1")
             assert "uutils" in host.run("ls", "--version")

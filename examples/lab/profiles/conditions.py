@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 PRIVATE_INTERFACE = "eth1"
 SMALL_MTU = 1400
 _PRIVATE_INTERFACE_DELAY = 10  # seconds
+_PROVIDER_SYSCTLS = "etc/sysctl.d/zz-provider.conf"  # sorts last, so no other file overrides it
 
 
 def _add_hairpin_nat(host: Host) -> None:
@@ -54,11 +55,18 @@ def _start_loopback_resolver(host: Host) -> None:
 
 
 def _disable_forwarding_on_reload(host: Host) -> None:
-    """Add a settings file that sorts last, so that no other file overrides it."""
-    directory = host.root / "etc/sysctl.d"
-    directory.mkdir(exist_ok=True)
-    (directory / "zz-provider.conf").write_text("net.ipv4.ip_forward=0\nnet.ipv6.conf.all.forwarding=0\n")
-    host.reload_sysctls()
+    file = host.root / _PROVIDER_SYSCTLS
+    file.parent.mkdir(exist_ok=True)
+    file.write_text("net.ipv4.ip_forward=0\nnet.ipv6.conf.all.forwarding=0\n")
+    reload_provider_sysctls(host)
+
+
+def reload_provider_sysctls(host: Host) -> str:
+    """Apply the file of `forwarding-off-on-reload`, and return the output.
+
+    `sysctl --system` would also change settings of this machine's kernel, even with `--pattern`.
+    """
+    return host.run("sysctl", f"--load=/{_PROVIDER_SYSCTLS}")
 
 
 def _mount_sid_programs(host: Host) -> None:
