@@ -138,11 +138,17 @@ class PreviewChecks:
         require(not foreign, "preview-uses-only-its-own", f"{spec.name}: {foreign}")
 
         if before is None or before.spec.task_template != spec.task_template:
-            self._check_template(stack, spec.task_template, [self.group])
+            self._check_template(stack, spec.task_template, self._list_allowed_groups(stack, before, service))
         if _count_tasks(service) > _count_tasks(before):
             services = (each for each in self._world.view.all(Service) if preview_in(each.spec.name) == stack)
             total = sum(_count_tasks(each) for each in services if not self._is_finished_command(each))
             require(total <= self.group.tasks, "preview-tasks-are-bounded", f"{stack} has {total}")
+
+    def _list_allowed_groups(self, stack: str, before: Service | None, service: Service) -> list[Group]:
+        """Rolling back an unfinished update keeps the version that is still serving, with the limits that it was deployed with."""
+        if before and before.fallback and before.fallback.spec_version == service.spec_version.index:
+            return [self.group._replace(memory=each.memory, cpus=each.cpus) for each in self.previews[stack].groups]
+        return [self.group]
 
     def _is_finished_command(self, service: Service) -> bool:
         tasks = self._world.view.find(Task, "service", service.id)
