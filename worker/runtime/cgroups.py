@@ -87,6 +87,12 @@ class Cgroup:
             pids.update(int(pid) for pid in read_cgroup_file(Path(directory) / "cgroup.procs").split())
         return sorted(pids)
 
+    def remove_cpu_quota(self) -> None:
+        file, value = ("cpu.max", "max") if self.hierarchies.version == 2 else ("cpu.cfs_quota_us", "-1")
+        path = self.controller_dir("cpu") / file
+        if path.exists():  # without the controller, there is no quota
+            path.write_text(value)
+
     def is_freeze_requested(self) -> bool:
         directory = self.controller_dir("freezer")
         if self.hierarchies.version == 2:

@@ -172,8 +172,8 @@ class ConmonRuntime:
     async def update(self, id: str, resources: Mapping[str, Any]) -> None:
         """Change the limits of a running container. `resources` is OCI's linux.resources."""
         cpu = resources.get("cpu", {})
-        if cpu.get("quota") == -1 and cgroup_hierarchies().version == 1:  # crun cannot write -1 on cgroup v1
-            (self._cgroup(self._layout(id)).controller_dir("cpu") / "cpu.cfs_quota_us").write_text("-1")
+        if cpu.get("quota") == -1:  # crun cannot write -1 on cgroup v1, and ignores it on v2
+            self._cgroup(self._layout(id)).remove_cpu_quota()
             resources = {**resources, "cpu": {name: value for name, value in cpu.items() if name != "quota"}}
         if resources.get("pids", {}).get("limit") == -1:  # crun cannot write "max" on either version
             (self._cgroup(self._layout(id)).controller_dir("pids") / "pids.max").write_text("max")
