@@ -263,7 +263,7 @@ test-postgres-ha:
 CGROUP_V2_TESTS := $(addprefix tests/integration/,test_fencing_watchdog.py test_build_limits.py \
     $(addprefix test_containers.py::test_,lifecycle_states_and_status_codes timed_out_health_check_leaves_no_child_running \
     resource_limits_are_applied_and_updated update_removes_cpu_and_pids_limits update_removes_device_io_limits \
-    container_resources_are_released_before_die_event))
+    ulimit_above_host_maximum_is_clamped_with_a_warning container_resources_are_released_before_die_event))
 test-cgroup-v2:
 	@packaging/setup vms
 	SSL_CERT_FILE=/dev/null $(PY) -m tests.vms.guest -v $(CGROUP_V2_TESTS)

@@ -32,12 +32,20 @@ def _clamp(limit: Ulimit, warnings: list[str]) -> Ulimit:
     soft, hard = limit.soft, limit.hard
     if hard != -1 and (soft > hard or soft == -1):
         raise InvalidArgument(f"ulimit soft limit must be less than or equal to hard limit: {soft} > {hard}")
-    ceiling = resource.getrlimit(_rlimit_number(limit.name))[1]
-    if ceiling == -1 or _can_raise_limits() or (hard != -1 and hard <= ceiling):
+    ceiling = _highest_grantable_limit(limit.name)
+    if ceiling == -1 or (hard != -1 and hard <= ceiling):
         return limit
     clamped = Ulimit(name=limit.name, soft=ceiling if soft == -1 else min(soft, ceiling), hard=ceiling)
     warnings.append(f"ulimit {limit.name}={soft}:{hard} exceeds the host limit: using {clamped.soft}:{ceiling} instead")
     return clamped
+
+
+def _highest_grantable_limit(name: str) -> int:
+    if not _can_raise_limits():
+        return resource.getrlimit(_rlimit_number(name))[1]
+    if name == "nofile":  # no capability lifts the kernel's maximum
+        return int(Path("/proc/sys/fs/nr_open").read_text())
+    return -1
 
 
 def oci_rlimits(limits: Iterable[Ulimit]) -> list[dict[str, object]]:
