@@ -10,7 +10,7 @@ from itertools import chain, count
 from unittest.mock import patch
 
 from common.auth.caller import DAEMON, DEPLOY, Caller
-from common.model import Service
+from common.model import Network, Service
 from tests.simulation.sequences.builder import BROKEN_DOCKERFILE
 from tests.simulation.sequences.desired_state import DesiredState
 from tests.simulation.sequences.invariants import require
@@ -83,6 +83,10 @@ class PreviewSteps:
     def do_preview_group(self, field: str, value: str) -> None:
         self._ensure_group()
         checks = self._checks
+        was_pruned = checks.group.lists == "no" and not self._target.world.view.find(Network, "name", LISTABLE)
+        if was_pruned:
+            self._administer("network", "create", "--driver=overlay", LISTABLE)
+
         checks.group = checks.group._replace(**{field: int(value) if value.isdigit() else value})
         for preview in checks.previews.values():
             preview.groups.append(checks.group)
