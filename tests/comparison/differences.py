@@ -103,6 +103,23 @@ def former_mount_is_not_inherited(check: Check, node: NodeHistory) -> bool:
     return all(container.describe_source(path) == "anonymous" for path in set(check.docker) - set(check.shoal))
 
 
+def volumes_from_replaces_own_volume(check: Check, node: NodeHistory) -> bool:
+    """Compose prefers the volume of the container that it recreates, but `volumes_from` for a new one."""
+    if check.is_one_off:
+        return False
+    on_docker = node.docker_now.running[check.service][0]
+    on_node = node.now.running[check.service][0]
+    if not on_node.has_volumes_from:
+        return False
+
+    own = {path for path, name in on_docker.volumes.items() if node.docker_now.volume_users[name] == {check.service}}
+    replaced = {path for path in own if node.now.volume_users[on_node.volumes.get(path)] - {check.service}}
+    if check.aspect == "mount":
+        sources = {(on_docker.describe_source(path), on_node.describe_source(path)) for path in replaced}
+        return (check.docker, check.shoal) in sources
+    return set(check.docker) ^ set(check.shoal) <= replaced
+
+
 def _sees_own_anonymous_volume(check: Check, node: NodeHistory) -> bool:
     token = node.tokens[check.token]
     is_in_place = check.service == token.service and check.shoal == (token.path,)
@@ -353,6 +370,12 @@ DIFFERENCES = (
         ("mount", "visible data"),
         "compose-commands.md",
         "An anonymous volume never inherits a named volume or bind mount that it replaces.",
+    ),
+    Difference(
+        volumes_from_replaces_own_volume,
+        ("mount", "visible data"),
+        "development.md",
+        "They replace a volume that the container had from its image's `VOLUME`",
     ),
     Difference(unchanged_service_is_not_renewed, ("visible data",), "development.md", "It skips unchanged services."),
     Difference(run_keeps_data_of_dependency, ("visible data",), "services.md", "Anonymous volumes survive updates"),
