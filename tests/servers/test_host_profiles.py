@@ -1,4 +1,4 @@
-"""Takes two servers of each host profile through a user's first hour."""
+"""Takes servers of each host profile through a user's first hour."""
 
 import random
 import shutil
@@ -18,6 +18,8 @@ from tests.harness.servers import Servers, bare_servers
 from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
+# These do not concern the network between servers.
+SINGLE_SERVER_PROFILES = ("loopback-resolver", "forwarding-off-on-reload", "sid-programs")
 RELEASES = "opt/shoal/releases"
 SITE = "shop.example.com"
 MIRROR = "mirror.example.com"
@@ -38,7 +40,7 @@ services:
     build: .
     ports: ["8080:80"]
     volumes: ["data:/data"]
-    deploy: {{placement: {{constraints: [node.hostname == worker2]}}}}
+    deploy: {{placement: {{constraints: [node.hostname == $TASK_NODE]}}}}
     x-shoal: {{web: ["{SITE}:80"]}}
 volumes:
   data:
@@ -52,12 +54,13 @@ def release_cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_first_hour(profile: str, tmp_path: Path, release_cache: Path) -> None:
-    with bare_servers(2, profile=profile) as servers, internet(servers, tmp_path) as acme_options:
+    count = 1 if profile in SINGLE_SERVER_PROFILES else 2
+    with bare_servers(count, profile=profile) as servers, internet(servers, tmp_path) as acme_options:
         laptop = servers.laptop
         create_cluster(servers, release_cache)
         laptop.shoal("web", "update", *acme_options)
 
-        write_project(laptop.directory)
+        write_project(laptop.directory, task_node=servers.hosts[-1].name)
         laptop.shoal("up", "--wait")
         assert_site_works(servers)
 
@@ -158,7 +161,8 @@ def public_address(host: Host) -> str:
     return host.ip if has_ipv4(host) else f"[{host.ip6}]"
 
 
-def write_project(directory: Path) -> None:
+def write_project(directory: Path, task_node: str) -> None:
+    (directory / ".env").write_text(f"TASK_NODE={task_node}\n")
     shutil.copy(BUSYBOX, directory)
     (directory / ".dockerignore").write_text("*\n!busybox\n")
     (directory / "Dockerfile").write_text(DOCKERFILE)
@@ -166,7 +170,7 @@ def write_project(directory: Path) -> None:
 
 
 def run_in_task(servers: Servers, script: str) -> str:
-    host = servers.lab.host("worker2")
+    host = servers.hosts[-1]
     container = host.docker("ps", "--quiet", "--filter", "name=shop_web").strip()
     return host.docker("exec", container, "sh", "-c", script)
 
