@@ -213,10 +213,17 @@ class SequenceRunner:
                 raise BrokenOracleError(cause)
         if "--remove-orphans" in command.flags and expected.code and "has active endpoints" in expected.output:
             raise BrokenOracleError("Compose removed a network before its orphans")
+        if expected.code and "has active endpoints" in expected.output and self._runs_removed_service(command):
+            raise BrokenOracleError("a service that only Docker still runs kept Compose from recreating a network")
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
         if "-v" in command.flags:
             time.sleep(DELETION_WINDOW)
+
+    def _runs_removed_service(self, command: Command) -> bool:
+        """Return whether Docker runs a service of the project that an accepted difference has removed from a node."""
+        running = set(filter(command.is_in_project, self._expected.running))
+        return any(running - node.before.services for node in self._nodes.values())
 
     def _run_command(self, arguments: Sequence[str], target: Target) -> Result:
         result = target.run(self._projects[0].name, arguments)
