@@ -40,12 +40,12 @@ OTHER_KINDS = {
     "task",
     "user",
 }
-MODULES_WITHOUT_SERVICES = {"api/secrets_configs.py", "stacks/networks.py", "stacks/secrets_configs.py"}
+MODULES_WITHOUT_SERVICES = {"api/secrets_configs.py", "stacks/networks/networks.py", "stacks/secrets_configs.py"}
 SPEC_WRITERS = {
     "validation/admission.py": "the pipeline",
-    "state/specs.py": "apply_service_spec, for the pipeline",
-    "state/stable_version.py": "with_stable_version, for the pipeline",
-    "stacks/planner.py": "changes a scratch view that is never committed",
+    "state/tasks/specs.py": "apply_service_spec, for the pipeline",
+    "state/services/stable_version.py": "with_stable_version, for the pipeline",
+    "stacks/deploys/planner.py": "changes a scratch view that is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
     "validation/slot_pins.py": "builds a service to check, which is never committed",
     "api/serializers.py": "builds responses",
@@ -73,9 +73,9 @@ def test_only_admission_writes_service_specs() -> None:
 def test_one_module_writes_the_stable_version_and_one_rolls_back() -> None:
     sources = {path.relative_to(MANAGER).as_posix(): path.read_text() for path in MANAGER.rglob("*.py")}
     writers = {name for name, source in sources.items() if " previous_spec=" in source or " fallback=" in source}
-    assert writers == {"state/stable_version.py"}
+    assert writers == {"state/services/stable_version.py"}
     users = {name for name, source in sources.items() if "admit_rollback(" in source}
-    assert users == {"validation/admission.py", "loops/rollback.py"}
+    assert users == {"validation/admission.py", "loops/updates/rollback.py"}
 
 
 def stored(manager: Api, id: str) -> Service:
