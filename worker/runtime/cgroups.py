@@ -88,8 +88,13 @@ class Cgroup:
         return sorted(pids)
 
     def remove_cpu_quota(self) -> None:
-        file, value = ("cpu.max", "max") if self.hierarchies.version == 2 else ("cpu.cfs_quota_us", "-1")
-        path = self.controller_dir("cpu") / file
+        if self.hierarchies.version == 2:
+            path = self.controller_dir("cpu") / "cpu.max"
+            value = "max"
+        else:
+            path = self.controller_dir("cpu") / "cpu.cfs_quota_us"
+            value = "-1"
+
         if path.exists():  # without the controller, there is no quota
             path.write_text(value)
 
