@@ -23,7 +23,7 @@ def hide_aliases(attachment: NetworkAttachmentConfig, names: Collection[str]) ->
 def hide_aliases_on_shared_networks(view: StoreView, spec: ServiceSpec, old: ServiceSpec, user: Caller) -> ServiceSpec:
     """Hide the aliases that a deploy user adds, except for STACK_ names. Other stacks may rely on those that `old` publishes.
 
-    A domain name is left for the policy to reject, because it is meant for clients outside the stack.
+    The policy then rejects another stack's name, and a domain name, which is meant for clients outside the stack.
     """
     owners = StackOwnership(view, user.stacks)
     published = {(each.target, alias) for each in old.task_template.networks for alias in each.aliases}
@@ -33,7 +33,7 @@ def hide_aliases_on_shared_networks(view: StoreView, spec: ServiceSpec, old: Ser
         if network is None or not is_shared_across_stacks(network):
             return attachment
         added = (alias for alias in attachment.aliases if (network.id, alias) not in published and "." not in alias)
-        return hide_aliases(attachment, [alias for alias in added if not user.has_stack(owners.owner_of_name(alias))])
+        return hide_aliases(attachment, [alias for alias in added if not owners.owner_of_name(alias)])
 
     networks = [*map(confine, spec.task_template.networks)]
     template = replace(spec.task_template, networks=networks)
