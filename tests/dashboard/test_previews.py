@@ -22,8 +22,9 @@ def shoald() -> Iterator[Daemon]:
         yield daemon
 
 
-def deploy(shoald: Daemon, directory: Path, name: str, route: str, command: object = WEB) -> str:
+def deploy(shoald: Daemon, directory: Path, name: str, route: str, *, crashes: bool = False) -> str:
     """Commit and deploy a project, and return the commit."""
+    command = "false" if crashes else WEB
     web = {"image": "busybox", "command": command, "stop_signal": "SIGKILL", "x-shoal": {"web": route}}
     file = directory / "compose.yaml"
     file.write_text(json.dumps({"services": {"web": web}}))
@@ -31,8 +32,8 @@ def deploy(shoald: Daemon, directory: Path, name: str, route: str, command: obje
     run(*git, "init", "--initial-branch", "main")
     run(*git, "add", ".")
     run(*git, "commit", "--message", name)
-    result = shoald.shoal("up", "-d", "-f", str(file), "-p", name)
-    assert result.returncode == 0, result.stderr
+    result = shoald.shoal("up", "--wait", "-f", str(file), "-p", name)
+    assert result.returncode == int(crashes), result.stderr
     return (directory / ".git/refs/heads/main").read_text()
 
 
@@ -88,8 +89,7 @@ def test_previews_are_listed_apart_from_production_and_can_be_removed(
 def test_rolled_back_preview_shows_the_commit_that_serves(shoald: Daemon, page: Page, tmp_path: Path) -> None:
     assert shoald.shoal("preview", "create", "blog", "--domain", "blog.internal").returncode == 0
     commit = deploy(shoald, tmp_path, "blog-1", "1.blog.internal:80")
-    assert shoald.shoal("up", "--wait", "-f", str(tmp_path / "compose.yaml"), "-p", "blog-1").returncode == 0
-    deploy(shoald, tmp_path, "blog-1", "1.blog.internal:80", command="false")
+    deploy(shoald, tmp_path, "blog-1", "1.blog.internal:80", crashes=True)
 
     table = page.get_by_role("table", name="Previews")
     expect(table).to_contain_text("rolled back", timeout=60_000)
