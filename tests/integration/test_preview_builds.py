@@ -148,7 +148,7 @@ def test_previews_share_the_cache_of_their_group_which_is_deleted_with_it(site: 
         site.shoal("preview", "rm", "blog-pr-1")
 
         assert "Using cache" in count_builds("blog-pr-2")
-        assert "builds=2" in count_builds("blog-pr-2", nocache="1")
+        assert "builds=2" in build(site, "boss", COUNT_BUILDS + " && true", f"{REGISTRY}/blog-pr-2/counter")
         site.shoal("preview", "rm", "blog-pr-2", "blog-pr")
         until(lambda: list_node_data(site) == before, "only the group's data is deleted")
 
