@@ -13,5 +13,6 @@ echo 'state = "/run/second-shoal"' >/etc/shoal/shoald.toml
 
 code=0
 PATH=/usr/local/sbin:$PATH "$repo/.venv/bin/python" -m shoal daemon setup --yes --no-firewall --volume-pool off >output 2>&1 || code=$?
+/usr/local/sbin/systemctl stop shoald
 cat output
 result echo "$code" "$(grep -o -e 'Shoal is running' -e 'the daemon exits' output)"
