@@ -19,6 +19,7 @@ Messages are shown to users and state what failed, on which object, and what to 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import ClassVar
 
 from common.masking import mask_credentials
@@ -28,19 +29,22 @@ from common.older_messages import infer_error_code
 class ShoalError(Exception):
     """Serves as the base of all user-facing errors. `objects` identifies the affected objects, such as ("container", "web").
 
-    Pass an `ErrorCode` if clients must distinguish the error from others of its class.
+    Pass an `ErrorCode` if clients must distinguish the error from others of its class. `field` names the request field at
+    fault, so that a form can show the message next to it.
     """
 
     code: str = "internal"
+    field: str = ""
     status: ClassVar[int] = 500
 
-    def __init__(self, message: str, *objects: tuple[str, str], code: str = "") -> None:
+    def __init__(self, message: str, *objects: tuple[str, str], code: str = "", field: str = "") -> None:
         if "://" in message:
             message = mask_credentials(message)
         self.message = message
         super().__init__(self.message)
         self.objects = objects
         self.code = code or self.code
+        self.field = field
 
 
 class InvalidArgument(ShoalError):
@@ -95,6 +99,16 @@ _BY_STATUS = {kind.status: kind for kind in (
 def error_from_status(status: int, message: str, code: str = "") -> ShoalError:
     """Rebuild the error that another Shoal component returned with this HTTP status."""
     return _BY_STATUS.get(status, ShoalError)(message, code=code or infer_error_code(message))
+
+
+@contextmanager
+def errors_of_field(field: str) -> Iterator[None]:
+    """Attribute the block's errors to a request field, unless they already name one."""
+    try:
+        yield
+    except ShoalError as error:
+        error.field = error.field or field
+        raise
 
 
 def leaf_exceptions(error: BaseException) -> Iterator[BaseException]:

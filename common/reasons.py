@@ -9,6 +9,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 ERROR_CODE_HEADER = "Shoal-Error-Code"
+ERROR_FIELD_HEADER = "Shoal-Error-Field"
 
 
 class Reason(StrEnum):

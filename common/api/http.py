@@ -26,7 +26,7 @@ from common.api.parse import parse_json
 from common.errors import InvalidArgument, NoSpace, ShoalError, TooLarge, Unavailable
 from common.limits import INT64, MAX_JSON_BODY, out_of_range_message
 from common.masking import mask_credentials
-from common.reasons import ERROR_CODE_HEADER, ErrorCode
+from common.reasons import ERROR_CODE_HEADER, ERROR_FIELD_HEADER, ErrorCode
 from common.text.booleans import parse_query_bool
 from common.text.regexes import compile_log_pattern
 
@@ -283,7 +283,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
     try:
         return await handler(request)
     except ShoalError as error:
-        return _error_response(request, error.message, error.status, error.code)
+        return _error_response(request, error.message, error.status, error.code, error.field)
     except web.HTTPException as error:
         code = ErrorCode.UNKNOWN_ENDPOINT if error.status == 404 else ""
         return _error_response(request, _http_error_message(request, error), error.status, code)
@@ -346,7 +346,9 @@ def _is_disconnected(request: web.Request) -> bool:
     return request.transport is None or request.transport.is_closing()
 
 
-def _error_response(request: web.Request, message: str, status: int, code: str = "") -> web.StreamResponse:
+def _error_response(
+    request: web.Request, message: str, status: int, code: str = "", field: str = ""
+) -> web.StreamResponse:
     response: web.StreamResponse | None = request.get(_STARTED_RESPONSE)
     if response is None:
         if status < 500:
@@ -360,6 +362,8 @@ def _error_response(request: web.Request, message: str, status: int, code: str =
         response = json_response({"message": message}, status)
         if code:
             response.headers[ERROR_CODE_HEADER] = str(code)
+        if field:
+            response.headers[ERROR_FIELD_HEADER] = field
         return response
     log.warning("response aborted", path=request.path, error=message)
     if request.transport is not None:

@@ -8,6 +8,7 @@ export class ApiError extends Error {
     message: string,
     readonly status: number, // 0 if there was no response
     readonly code = inferErrorCode(message), // an ErrorCode of common/reasons.py
+    readonly field = "", // the request field at fault, if the server names one
   ) {
     super(message);
   }
@@ -41,7 +42,8 @@ export async function request(path: string, options: RequestInit = {}): Promise<
   if (response.ok) return response;
   if (response.status === 401) unauthorizedCount.value++;
   const code = response.headers.get("Shoal-Error-Code") ?? undefined;
-  throw new ApiError(await readErrorMessage(response), response.status, code);
+  const field = response.headers.get("Shoal-Error-Field") ?? "";
+  throw new ApiError(await readErrorMessage(response), response.status, code, field);
 }
 
 export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T> {

@@ -1,3 +1,4 @@
+import { downloadFile } from "../ui/download";
 import type { LogLine } from "./frames";
 import type { LogSource } from "./view";
 
@@ -17,10 +18,5 @@ export function downloadLog(
   name: string,
   sourceOf: ((task: string) => LogSource) | null,
 ): void {
-  const url = URL.createObjectURL(new Blob([formatLog(lines, sourceOf)], { type: "text/plain" }));
-  const anchor = document.createElement("a");
-  anchor.href = url;
-  anchor.download = `${name}.log`;
-  anchor.click();
-  setTimeout(() => URL.revokeObjectURL(url), 60_000);
+  downloadFile(`${name}.log`, formatLog(lines, sourceOf), "text/plain");
 }
