@@ -23,6 +23,8 @@ LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequ
 # The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
 LONG_LABS := $(patsubst %,tests/integration/test_%.py,cluster_access cluster_encryption cluster_host_changes database demo disk_space \
     failover_offline manual_cluster preview_absent_node preview_isolation remote_containers up_transfer upgrade web_cluster)
+# The tests in tests/released that CI leaves to `make test-released`.
+LONG_RELEASED := $(patsubst %,tests/released/test_%.py,build_upgrade unchanged_images)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
@@ -98,7 +100,7 @@ compiled: setup
 
 # These tests mostly wait for daemons, so it takes five workers to keep two processors busy.
 test-integration: compiled
-	$(GUARDED_PYTEST) -n 5 $(PARALLEL) --durations 20 $(LONG_LABS:%=--ignore %) \
+	$(GUARDED_PYTEST) -n 5 $(PARALLEL) --durations 20 $(LONG_LABS:%=--ignore %) $(LONG_RELEASED:%=--ignore %) \
 	    $(addprefix --ignore tests/,$(QUICK_SUITES) $(SEPARATE_SUITES)) tests
 
 test-labs: compiled

@@ -15,7 +15,8 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from common.aio import asyncio311
-from tests.harness.needs import require, summarize_skips
+from tests.harness import skips
+from tests.harness.needs import require
 
 asyncio311.patch_asyncio()
 
@@ -78,8 +79,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         require(*marker.args)
 
 
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    summarize_skips(terminalreporter)
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(skips)
 
 
 @pytest.hookimpl(wrapper=True)

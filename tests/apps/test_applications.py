@@ -20,6 +20,7 @@ from tests.apps.base_image import BASE_IMAGE, base_image
 from tests.apps.traffic import Traffic
 from tests.harness.lab import ClusterLab, call_host_api, tasks_on
 from tests.harness.lab import lab as start_lab
+from tests.harness.skips import skip_inapplicable
 from tests.projects.mirror import MIRROR_URL, start_mirror
 
 NODES = ["manager1", "manager2", "manager3"]
@@ -111,7 +112,7 @@ def test_broken_update_is_rolled_back(apps: list[Application], traffic: dict[str
 def test_status_reports_failing_requests(apps: list[Application], traffic: dict[str, Traffic]) -> None:
     app = next((app for app in apps if app.project.name == "php-uploads"), None)
     if app is None:
-        pytest.skip("needs the application that has a route and traffic")
+        skip_inapplicable("needs the application that has a route and traffic")
     app.project.exec("app", "touch /tmp/broken")
     app.check_status(works=False)
     assert traffic["php-uploads"].failures

@@ -16,6 +16,4 @@ def docker_major() -> int:
     return int(result.stdout.split("version ")[1].split(".")[0])
 
 
-requires_docker_23 = pytest.mark.skipif(
-    docker_major() < 23, reason="older docker clients lack the flag or print a different message"
-)
+requires_docker_23 = pytest.mark.skipif(docker_major() < 23, reason="needs the Docker CLI 23 or newer")

@@ -34,9 +34,8 @@ def test_daemon_defaults_apply_unless_container_overrides_them(node: Daemon) -> 
     assert node.docker(*inspect, "asking") == "private host\n"
 
 
-@pytest.mark.skipif(
-    cgroup_hierarchies().version == 2, reason="with cgroup v2, every container has a private cgroup namespace"
-)
+# With cgroup v2, every container has a private cgroup namespace.
+@pytest.mark.skipif(cgroup_hierarchies().version == 2, reason="cgroup v1 is not mounted")
 def test_privileged_and_old_api_containers_use_host_cgroup_namespace(node: Daemon) -> None:
     inspect = ("inspect", "--format", "{{.HostConfig.CgroupnsMode}}")
     node.docker("create", "--name", "privileged", "--privileged", "busybox")

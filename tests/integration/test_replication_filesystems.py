@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.harness.filesystems import MIB, mounted_filesystem
+from tests.harness.skips import skip_inapplicable
 from tests.unit.worker.storage.replication.replica_pair import ReplicaPair, describe_tree, skip_timestamp_slack
 from tests.unit.worker.storage.replication.test_catch_up import check_random_catch_ups
 from tests.unit.worker.storage.replication.test_scanner import SimulatedCrash, check_random_syncs
@@ -208,7 +209,7 @@ def count_bytes_read() -> int:
 
 def test_only_changed_blocks_are_read(pair: ReplicaPair, file: Path) -> None:
     if pair.filesystem == "ext4":
-        pytest.skip("ext4 has no reflinks")
+        skip_inapplicable("ext4 has no reflinks")
     pair.tracker = None
     write_page(file)
     before = count_bytes_read()
@@ -218,7 +219,7 @@ def test_only_changed_blocks_are_read(pair: ReplicaPair, file: Path) -> None:
 
 def test_log_segment_has_no_shadow_until_it_is_written(pair: ReplicaPair) -> None:
     if pair.filesystem != "xfs":
-        pytest.skip("only on XFS does a shadow change how blocks are overwritten")
+        skip_inapplicable("only on XFS does a shadow change how blocks are overwritten")
     segment = pair.source / "segment"
     segment.write_bytes(os.urandom(shadows.LOG_SEGMENT_SIZES[0]))
     for is_written in (False, True):
@@ -234,7 +235,7 @@ def count_extents(path: Path) -> int:
 
 def test_scattered_writes_do_not_fragment_the_file(pair: ReplicaPair, file: Path) -> None:
     if pair.filesystem != "xfs":
-        pytest.skip("only XFS can undo fragmentation")
+        skip_inapplicable("only XFS can undo fragmentation")
     before = count_extents(file)
     for number in range(10, 1000, 10):
         write_page(file, number)

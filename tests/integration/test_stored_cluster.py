@@ -36,6 +36,7 @@ from tests.harness.lab import call_host_api, service_containers
 from tests.harness.machine import run, run_in_netns
 from tests.harness.release import VersionedLab, lab_at_time
 from tests.harness.services import SLEEP
+from tests.harness.skips import skip_inapplicable
 
 pytestmark = pytest.mark.slow
 
@@ -339,7 +340,7 @@ def test_project_keeps_its_data_through_a_rollback_and_a_deploy(
     recording: Recording, stored: StoredCluster, tmp_path: Path
 ) -> None:
     if recording.is_development_build:
-        pytest.skip("the release had no project volumes")
+        skip_inapplicable("the release had no project volumes")
 
     def assert_has_page_and_data(page: str) -> None:
         stored.wait_for(
@@ -361,7 +362,7 @@ def test_project_keeps_its_data_through_a_rollback_and_a_deploy(
 
 def skip_without_service(recording: Recording, name: str) -> None:
     if not has_service(recording, name):
-        pytest.skip(f"the release lacked the feature that {name} uses")
+        skip_inapplicable(f"the release lacked the feature that {name} uses")
 
 
 def test_stored_variables_reach_the_next_deploy(recording: Recording, stored: StoredCluster, tmp_path: Path) -> None:

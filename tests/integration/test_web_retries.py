@@ -141,7 +141,8 @@ async def test_interrupted_upload_to_a_tls_task_runs_once(
     testbed: ProxyTestbed, task: FailingTask, tls_server_names: list[str | None], version: str
 ) -> None:
     if version == "--http1.1" and await check_haproxy_version() >= (3, 0):
-        pytest.skip("HAProxy may keep the client's connection until it times out, and cannot exit before that")
+        # HAProxy 3 may keep the client's connection until it times out, and cannot exit before that.
+        pytest.skip("needs HAProxy 2")
 
     upload = testbed.directory / "upload"
     upload.write_bytes(bytes(20 << 20))

@@ -71,7 +71,7 @@ async def test_paths_queries_and_large_headers_arrive_unchanged(testbed: ProxyTe
 @pytest.mark.parametrize("version", HTTP_VERSIONS)
 async def test_truncated_response_is_an_error_for_the_client(testbed: ProxyTestbed, version: str) -> None:
     if version == "--http2" and await check_haproxy_version() < (3, 0):
-        pytest.skip("this HAProxy ends an HTTP/2 stream normally when the task fails")
+        pytest.skip("needs HAProxy 3")  # version 2 ends an HTTP/2 stream normally when the task fails
 
     async def die_after_one_chunk(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(CHUNKED_HEAD % b"text/plain" + b"4\r\nrow1\r\n")

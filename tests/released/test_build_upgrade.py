@@ -1,12 +1,10 @@
 """Tests that an upgrade discards the build cache of 0.6.0 without rebuilding or restarting a service."""
 
-import os
-
 import pytest
 
 from tests.released.node import Setup, start_node
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not os.environ.get("ALL_SETUPS"), reason="run make test-released")]
+pytestmark = pytest.mark.slow
 
 _DEPLOY = """
 mkdir plain download

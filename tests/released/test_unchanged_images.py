@@ -1,6 +1,5 @@
 """Tests which images of 0.6.0 survive a build after the upgrade, depending on what that release left in the cache."""
 
-import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +12,7 @@ from tests.harness.images import busybox_archive
 from tests.harness.release import install_release
 from tests.released.freeze import COMMITS
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(not os.environ.get("ALL_SETUPS"), reason="run make test-released")]
+pytestmark = pytest.mark.slow
 
 _COMPOSE = """
 name: shop
