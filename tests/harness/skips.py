@@ -15,6 +15,7 @@ from tests.harness.needs import describe_missing_privileges
 ALLOWED_SKIPS = {
     "cgroup v1 is not mounted",
     "cgroup v2 is not mounted",
+    "br_netfilter is not loaded",
     "the kernel has no btrfs",
     "the kernel has no xfs",
     "the kernel cannot report changes on this file system",
