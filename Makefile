@@ -30,7 +30,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 .PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-builds test-compose test-databases test-deploys test-debian test-disturbances test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
-.PHONY: test-gate test-cgroup-v2 test-host-profiles
+.PHONY: test-gate test-promises test-first-site test-cgroup-v2 test-host-profiles
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
 
@@ -84,11 +84,27 @@ test-simulations: setup
 test-all: test test-remainder
 test-remainder: docs test-simulations test-integration test-dashboard test-wheel test-vm-smoke
 
-# Run before a release, in addition to test-all.
-test-release: test-cgroup-v2 test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
+# Everything else, including the searches on fresh seeds. It takes several hours, and runs weekly.
+test-release: test-gate test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
-# The short release targets, which no release may skip.
-test-gate: test-cgroup-v2
+# Blocks a release: one fixed scenario for each promise of the README. As in CI, a skipped test fails.
+test-gate: export CI := true
+test-gate: test-promises test-first-site test-cgroup-v2
+
+test-promises:
+	@packaging/setup databases
+	@packaging/setup apps
+	packaging/peer
+	packaging/peer sid
+	APPS="django wordpress php" $(PYTEST) -n 3 $(PARALLEL) --durations 20 $$(grep '^tests/' tests/gate.txt)
+
+# Playwright cannot share a process with asynchronous tests.
+FIRST_SITE_TEST := tests/dashboard/test_first_site.py
+test-first-site:
+	@packaging/setup databases
+	@packaging/setup browser
+	@packaging/dashboard
+	$(GUARDED_PYTEST) $(FIRST_SITE_TEST)
 
 # Compiles changed tests once, half of them on each processor. Otherwise every xdist worker would compile all of them.
 COMPILED := .venv/compiled
@@ -111,7 +127,7 @@ test-dashboard:
 	@packaging/dashboard
 	cd dashboard && npm run check
 	cd tests/dashboard && npm ci --no-audit --no-fund --silent
-	$(GUARDED_PYTEST) -n 2 $(PARALLEL) tests/dashboard
+	$(GUARDED_PYTEST) -n 2 $(PARALLEL) --ignore $(FIRST_SITE_TEST) tests/dashboard
 
 test-wheel: setup
 	$(PY) -m pytest -q tests/release/wheel

@@ -1,4 +1,5 @@
-# Runs the targets of `make test-all` in parallel (see docs/internals/tests.md). For a tag, it then releases the wheel.
+# Runs the targets of `make test-all` in parallel (see docs/internals/tests.md). For a tag, it also runs the gate, and
+# then releases the wheel.
 name: CI
 
 on:
@@ -48,6 +49,32 @@ jobs:
       - name: Let root use the runner's checkout
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - run: make ${{ matrix.target }}
+
+  gate:
+    name: make test-gate
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: node:22-bookworm
+      options: --privileged --init --cgroupns host --tmpfs /dev/shm:rw,exec,dev,suid,size=8g
+      volumes:
+        - /dev:/dev
+        - /lib/modules:/lib/modules:ro
+        - /tmp
+        - /var/tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the compatibility tests take earlier releases from the history
+          persist-credentials: false
+      - name: Let root use the runner's checkout
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: make test-gate
 
   # Uses the runner's own systemd, kernel and packages, and the official images.
   install:
@@ -117,7 +144,7 @@ jobs:
           path: dist/*.whl
 
   release:
-    needs: [test, install, client, wheel]
+    needs: [test, gate, install, client, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 5
     permissions:

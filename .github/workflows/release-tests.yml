@@ -24,11 +24,11 @@ jobs:
           - test-apps
           - test-arm64
           - test-builds
-          - test-cgroup-v2
           - test-compose
           - test-databases
           - test-debian
           - test-deploys
+          - test-gate
           - test-haproxy
           - test-host-profiles
           - test-labs

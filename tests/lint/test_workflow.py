@@ -33,3 +33,22 @@ def test_scheduled_workflow_runs_the_targets_of_test_release() -> None:
     job = workflow["jobs"]["test"]
     assert set(job["strategy"]["matrix"]["target"]) == list_prerequisites("test-release")
     assert job["container"]["options"] == load_workflow("ci.yml")["jobs"]["test"]["container"]["options"]
+
+
+def test_release_requires_the_gate() -> None:
+    jobs = load_workflow("ci.yml")["jobs"]
+
+    assert {"test", "gate"} <= set(jobs["release"]["needs"])
+    assert "if" not in jobs["release"]  # a condition could run it after a failure
+    assert jobs["gate"]["steps"][-1] == {"run": "make test-gate"}
+    assert jobs["gate"]["container"]["options"] == jobs["test"]["container"]["options"]
+
+
+def test_scenarios_of_the_gate_exist() -> None:
+    listing = (REPOSITORY / "tests/gate.txt").read_text()
+    scenarios = re.findall(r"^(?!#)([^:\n]+)(?:::(\w+))?", listing, re.MULTILINE)
+
+    assert scenarios
+    for path, function in scenarios:
+        source = (REPOSITORY / path).read_text()
+        assert not function or f"def {function}(" in source, path
