@@ -14,6 +14,9 @@ from common.errors import InvalidArgument
 MAX_JSON_BODY = 16 << 20  # bytes
 MAX_JSON_DEPTH = 100  # far above any real request, and far below the recursion limit
 MAX_USER_FILE_SIZE = 4 << 20  # bytes; for settings, compose and credentials files
+MAX_ENV_UPLOAD_SIZE = 1 << 20  # bytes; for an env file that a manager parses
+MAX_ENV_UPLOAD_ENTRIES = 1000  # in such a file, counting repeated names
+MAX_ENV_UPLOAD_REFERENCES = 2000  # likewise; each cycle among them takes another pass over the entries
 MAX_COMPOSE_VALUES = 100_000  # per file, with aliases expanded
 MAX_PROJECT_VALUES = 1_000_000  # per project, counting every include and extends
 MAX_PROJECT_PATH_FILES = 100_000  # in a project path that is sent without a `content` setting

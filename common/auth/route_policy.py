@@ -231,6 +231,7 @@ DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              manager
 GET    /shoal/v1/cluster/stacks/{name}/variables     deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}/variables     deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/variables/apply  deploy           managers
+POST   /shoal/v1/cluster/stacks/{name}/variables/import deploy           managers
 GET    /shoal/v1/cluster/stacks/{name}/variables/values deploy           managers
 GET    /shoal/v1/cluster/store                                           managers
 GET    /shoal/v1/cluster/usage                       deploy view

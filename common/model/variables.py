@@ -93,3 +93,17 @@ class VariablesUpdate(Spec, frozen=True, kw_only=True):
     file: str | None = None
     expressions: dict[str, VariableExpression] = {}
     author: str = msgspec.field(name="By", default="")
+
+
+class EnvFileUpload(Spec, frozen=True, kw_only=True):
+    """Holds the body of POST /shoal/v1/cluster/stacks/{name}/variables/import.
+
+    `file_name` and `named` are the FILE and --as of `shoal env import`. Pasted text has no `file_name`, like standard input.
+    `raw` stands for `format: raw`, which the command finds in the checkout's compose files.
+    """
+
+    content: bytes = b""
+    file_name: str = ""
+    named: str = msgspec.field(name="As", default="")
+    raw: bool = False
+    author: str = msgspec.field(name="By", default="")

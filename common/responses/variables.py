@@ -17,6 +17,16 @@ class VariableJson(TypedDict):
     InheritedFrom: NotRequired[str]  # the group of a preview
 
 
+class EnvImportJson(TypedDict):
+    """Describes the response of POST /cluster/stacks/{name}/variables/import. It has plain keys, and no values."""
+
+    File: str
+    Added: list[str]
+    Changed: list[str]  # including the stored variables that refer to a changed one
+    Unchanged: list[str]
+    Notes: list[str]
+
+
 class StoredVariablesJson(TypedDict):
     """Describes the response of GET /cluster/stacks/{name}/variables/values?files=1: see StoredVariables."""
 

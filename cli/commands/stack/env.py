@@ -13,7 +13,7 @@ from cli.api.errors import CliError
 from cli.api.urls import stack_api_path, with_query
 from cli.commands.stack.up import wait_for_stack
 from cli.compose.diagnostics import reporting_compose_errors
-from cli.compose.env_import import expand_entries, read_entries_to_import
+from cli.compose.env_import import read_import_update
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
@@ -27,20 +27,17 @@ from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
 from cli.stack.commit.plan_masking import MASK, mask_plan_values, show_values_option
 from cli.stack.commit.request import STACKS_PATH
 from cli.stack.confirm.announce import announce_remote_target, announce_target
-from cli.stack.import_target import find_import_target, is_stored_as_project_variables
+from cli.stack.import_target import find_import_target
 from cli.stack.selection import select_stack
 from cli.stack.watch.status import warn_about_unreachable_services
 from common.compose.names import STACK_LABEL
 from common.compose.variables import (
-    DOTENV,
     StoredVariables,
     check_variable,
     find_variable_keys,
     plain_key,
-    project_variables,
     split_variable_key,
     variable_key,
-    variables_of_file,
     with_plain_keys,
 )
 from common.composefile.reader import ProjectFileReader
@@ -148,35 +145,9 @@ def import_file(session: CliSession, stack: str | None, applies: bool, named: st
     stack = _require_stack(session, stack)
     announce_remote_target(session, "Stack", stack)
     stored = require_stored_variables(session.client, stack)
-    shared = project_variables(stored.values)
     target = find_import_target(session.client, stack, stored, file, named)
-    is_new_file = bool(target.name) and not variables_of_file(stored.values, target.name)
-    allows_empty = is_new_file and stored.empty_files is not None
-    entries = read_entries_to_import(file, is_raw=target.is_raw, allows_empty=allows_empty)
-    if entries and not named and is_stored_as_project_variables(target, [entry.name for entry in entries], stored):
-        echo(
-            f"The stack's .env keeps standing in for {target.name}. To separate them, pass --as {target.name}.",
-            err=True,
-        )
-        target = target._replace(name="")
-    elif target.name:
-        echo(f"The values stand in for the project's {target.name}", err=True)
-    else:
-        echo("Compose files can refer to the values. To replace an env file with them, pass --as PATH.", err=True)
-    imported = expand_entries(entries, target.name, stored)
-    values = imported.values
-
-    before = shared if target.name in ("", DOTENV) else variables_of_file(stored.values, target.name)
-    if replaced := [name for name, value in values.items() if before.get(name, value) != value]:
-        echo(f"The file replaces the stored values of {', '.join(replaced)}", err=True)
-    differing = [name for name, value in values.items() if shared.get(name, value) != value]
-    if differing and target.name not in ("", DOTENV):
-        echo(
-            f"WARNING: compose files still get other values for {', '.join(differing)}. Before you deploy, compare them with "
-            f"`shoal env ls --show-values`, and correct the outdated one with `shoal env set {target.name}:NAME` or `.env:NAME`.",
-            err=True,
-        )
-    _update(session, stack, imported.build_update(stored), applies=applies)
+    update = read_import_update(file, target, stored, is_named=bool(named))
+    _update(session, stack, update, applies=applies)
 
 
 @click.command(cls=ShoalCommand, examples=["shoal env apply --dry-run", "shoal env apply -p shop"])

@@ -13,7 +13,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.compose.diagnostics import reporting_compose_errors
-from cli.compose.env_import import ImportedFile, as_literal_entries
+from cli.compose.env_import import print_import_note
 from cli.compose.find import ProjectLoader
 from cli.escape import echo, escape_control_chars
 from cli.stack.checkout.git_status import is_committed_file
@@ -28,6 +28,8 @@ from common.compose.variables import (
 )
 from common.composefile.dotenv import DotenvEntry, parse_dotenv, split_dotenv
 from common.composefile.env_files import EnvFile, find_env_files
+from common.composefile.env_import.entries import as_literal_entries
+from common.composefile.env_import.imported_file import ImportedFile
 from common.composefile.interpolate import escape_dollars
 from common.composefile.load import MergedComposeFiles
 from common.composefile.reader import ProjectFileReader
@@ -64,7 +66,7 @@ class ServerEnvFiles:
         path = stack_api_path(self._stack, "variables")
         for file in self._files:
             if file.values or self._stored.empty_files is not None:
-                self._client.post(path, file.build_update(self._stored))
+                self._client.post(path, file.build_update(self._stored, print_import_note))
 
     def _read_project_files(self) -> None:
         """The files of Compose's --env-file are stored even if they are committed, because later deploys need not name them."""

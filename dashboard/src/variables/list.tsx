@@ -4,13 +4,16 @@ import { canManage } from "../session";
 import { LOCAL_AUTHOR } from "../stacks/history";
 import { PlanDialog } from "../stacks/plan-dialog";
 import type { Stack } from "../state";
+import { EquivalentCommand } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
 import { askConfirmation } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
+import { shellCommand } from "../ui/shell";
 import { Status } from "../ui/status";
 import { RelativeTime } from "../ui/time";
 import { runWithToast, toast } from "../ui/toast";
+import { ImportEnvDialog } from "./import-dialog";
 import { MASK } from "./masking";
 import { type Variable, fetchValues, updateKey, updateVariables, variableKey, variablesPath } from "./requests";
 import { SetVariableDialog } from "./set-dialog";
@@ -79,6 +82,7 @@ export function StackVariables({ stack: { name, revision, status } }: { stack: S
   const [variables, error, reload] = useFetch<Variable[]>(variablesPath(name));
   const [edited, setEdited] = useState<string | null>(null);
   const [isApplying, setIsApplying] = useState(false);
+  const [isImporting, setIsImporting] = useState(false);
   useEffect(() => void (variables && reload()), [revision, status]); // a rollback restores values
 
   if (error) return <EmptyState title="Failed to load variables">{error}</EmptyState>;
@@ -90,6 +94,7 @@ export function StackVariables({ stack: { name, revision, status } }: { stack: S
         {canManage(name) && (
           <span class="actions">
             <button onClick={() => setEdited("")}>Add</button>
+            <button onClick={() => setIsImporting(true)}>Import</button>
             <button class="primary" onClick={() => setIsApplying(true)}>
               Apply
             </button>
@@ -98,7 +103,7 @@ export function StackVariables({ stack: { name, revision, status } }: { stack: S
       </div>
       {!variables.length && (
         <EmptyState title="No stored variables">
-          Import a file with <code>shoal env import FILE</code>.
+          Import an env file {canManage(name) && "here, or "}with <code>shoal env import FILE</code>.
         </EmptyState>
       )}
       <ul aria-label="Variables">
@@ -123,6 +128,16 @@ export function StackVariables({ stack: { name, revision, status } }: { stack: S
           }}
         />
       )}
+      {isImporting && (
+        <ImportEnvDialog
+          stack={name}
+          onSaved={({ Added, Changed }) => {
+            void reload();
+            setIsApplying(revision > 0 && Added.length + Changed.length > 0);
+          }}
+          onClose={() => setIsImporting(false)}
+        />
+      )}
       {isApplying && (
         <PlanDialog
           title={`Apply the variables of ${name}`}
@@ -132,7 +147,9 @@ export function StackVariables({ stack: { name, revision, status } }: { stack: S
             sendJson("POST", `${variablesPath(name)}/apply?dry-run=${isDryRun}`, { By: LOCAL_AUTHOR })
           }
           onClose={() => setIsApplying(false)}
-        />
+        >
+          <EquivalentCommand lines={[shellCommand(["shoal", "env", "apply", "-p", name])]} />
+        </PlanDialog>
       )}
     </section>
   );

@@ -13,10 +13,10 @@ from common.api.response_values import timestamp_json
 from common.auth import caller
 from common.compose.names import check_stack_name
 from common.compose.variables import plain_key, project_variables, split_variable_key, variable_key
-from common.errors import NotFound, Unavailable
-from common.model.variables import StoredVariable, VariablesUpdate
+from common.errors import NotFound, Unavailable, errors_of_field
+from common.model.variables import EnvFileUpload, StoredVariable, VariablesUpdate
 from common.protocol.editable_revision import EditableRevision
-from common.responses.variables import VariableJson
+from common.responses.variables import EnvImportJson, VariableJson
 from manager.api.base import Endpoints
 from manager.api.stacks.stacks import PATH as STACKS_PATH
 from manager.api.stacks.stacks import revision_author
@@ -24,6 +24,7 @@ from manager.stacks.deploys.apply_variables import find_unapplied_variables
 from manager.stacks.deploys.deployed_variables import describe_stored_variables
 from manager.stacks.revisions import find_stack, get_stack_revision, unseal_templates
 from manager.stacks.variables.editable_revision import describe_editable_revision
+from manager.stacks.variables.env_upload import describe_import, find_deployed_env_files, parse_upload
 from manager.stacks.variables.unused_variables import find_unused_in_stack
 from manager.stacks.variables.variables import (
     find_stack_variables,
@@ -44,6 +45,7 @@ class StackVariablesApi(Endpoints):
             web.get(PATH, self.list_names),
             web.get(f"{PATH}/values", self.read_values),
             web.post(PATH, self.update),
+            web.post(f"{PATH}/import", self.import_file),
         ]
 
     async def list_names(self, request: web.Request) -> web.Response:
@@ -102,6 +104,31 @@ class StackVariablesApi(Endpoints):
             return store_variable_set(view, stack, variables, vault, revision_author(update.author)), None
 
         return await self._commit_and_respond(build)
+
+    async def import_file(self, request: web.Request) -> web.Response:
+        """Store an env file like `shoal env import`, unless the request is a `dry-run`, and name the variables that change."""
+        stack = _accessible_stack(request)
+        is_dry_run = http.query_bool(request, "dry-run")
+        upload = await http.read_json(request, EnvFileUpload)
+        vault = self._context.vault
+
+        await self._context.store.barrier()
+        stored = describe_stored_variables(self._context.view, stack, vault)
+        deployed = find_deployed_env_files(self._context.view, stack, vault)
+        parsed = await asyncio.to_thread(parse_upload, upload, stored, deployed)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], EnvImportJson]:
+            before = read_variable_set(view, stack, vault)
+            with errors_of_field("Content"):
+                after = update_variables(stack, before, parsed.update)
+                changes = store_variable_set(view, stack, after, vault, revision_author(upload.author))
+            return changes, describe_import(parsed, before, after)
+
+        if is_dry_run:
+            _, result = build(self._context.view)
+        else:
+            result = await self._context.transact(build)
+        return http.json_response(result)
 
 
 def _accessible_stack(request: web.Request) -> str:

@@ -1,0 +1,1 @@
+"""Reads an env file in order to store it, for `shoal env import` and for uploads to the API."""
