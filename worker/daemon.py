@@ -59,7 +59,7 @@ from worker.api.access.deploy_images import DeployRoleImageAccess
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.backups import backup_targets, backups, cluster_recovery
 from worker.api.builds import build, content
-from worker.api.cluster import address, cluster, store_certificates, swarm
+from worker.api.cluster import address, cluster, remote_access, store_certificates, swarm
 from worker.api.cluster_listener import ClusterApiListener
 from worker.api.containers import archive, execs, logs, port_forward, stats, streams
 from worker.api.containers.containers import routes as container_routes
@@ -544,6 +544,7 @@ class WorkerDaemon:
                 pool,
                 self._image_access.previews,
             ),
+            *remote_access.RemoteAccessEndpoints(manager, pool).routes(),
             *ok_to_stop.routes(manager, pool),
             *usage.ClusterUsageEndpoints(manager, pool).routes(),
             *backups.backup_routes(router),

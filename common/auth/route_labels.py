@@ -7,6 +7,7 @@ _VERBS_BY_METHOD = {"GET": "view", "HEAD": "view", "DELETE": "remove", "POST": "
 _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/{cluster_path}": "use the cluster",
     "/address": "view the node address",
+    "/api": "manage remote access",
     "/audit": "view the audit log",
     "/auth": "log in to registries",
     "/backup": "back up the cluster",

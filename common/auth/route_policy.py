@@ -262,7 +262,9 @@ POST   /shoal/v1/cluster/volumes/{name}/revert                           manager
 GET    /shoal/v1/cluster/status                      deploy view         managers
 GET    /shoal/v1/cluster/watch                       deploy view         managers
 
-GET    /shoal/v1/address
+GET    /shoal/v1/address                                                 tunnel
+GET    /shoal/v1/cluster/api
+POST   /shoal/v1/cluster/api
 POST   /shoal/v1/build
 POST   /shoal/v1/build/agent                         deploy
 POST   /shoal/v1/content/build                       deploy

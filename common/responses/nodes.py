@@ -8,6 +8,8 @@ class AddressJson(TypedDict):
 
     Host: str
     IsConfigured: NotRequired[bool]
+    IsListening: NotRequired[bool]
+    ListenError: NotRequired[str]
 
 
 class FileStampJson(TypedDict):

@@ -1,8 +1,10 @@
 """Declares the responses about users, their credentials and single sign-on."""
 
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from common.responses import Timestamp
+
+ListenerState = Literal["disabled", "starting", "listening", "failed", "unknown"]
 
 
 class UserSpecJson(TypedDict):
@@ -52,6 +54,25 @@ class IssuedCertificateJson(TypedDict):
     Certificate: str
     Roots: str
     Until: Timestamp
+
+
+class ManagerListenerJson(TypedDict):
+    """Describes one manager's TCP API. `Reason` explains the states "failed" and "unknown"."""
+
+    ID: str
+    Name: str
+    Host: str
+    State: ListenerState
+    Reason: str
+
+
+class RemoteAccessJson(TypedDict):
+    """Describes the response of GET /cluster/api. If the API is not enabled, `Port` is the default."""
+
+    IsEnabled: bool
+    Port: int
+    Managers: list[ManagerListenerJson]
+    ConnectCommands: NotRequired[str]  # for the user that the query names
 
 
 class OidcProviderJson(TypedDict):

@@ -100,6 +100,13 @@ const sections: Section[] = [
       },
     ],
   },
+  {
+    title: "Users",
+    icon: "users",
+    pages: [
+      { path: "users", title: "Users", requiredRoute: "GET /shoal/v1/cluster/users", load: () => import("./users") },
+    ],
+  },
 ];
 
 export const pages: Page[] = sections.flatMap((section) => section.pages);

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
@@ -47,6 +49,8 @@ class ClusterApiListener:
         self._manager = manager
         self._on_port_change = on_port_change
         self._config = ApiListenerConfig()
+        self._is_bound = False
+        self.listen_error = ""  # why the port cannot be opened
         # --tls-ca grants root access, so it applies only to a host that the same settings ask for.
         self.tls = ApiTls(settings if self._has_own_host else replace(settings, tls_ca=""), membership, manager)
 
@@ -56,6 +60,10 @@ class ClusterApiListener:
         host = next(iter(self._settings.tls_names), self._config.host)
         return format_api_url(host, self._config.port) if self._config.port else ""
 
+    @property
+    def is_listening(self) -> bool:
+        return (self._has_own_host or self._is_bound) and self.tls.ready.is_set()
+
     async def run(self, runner: web.AppRunner) -> None:
         async with asyncio.TaskGroup() as group:
             server = group.create_task(self._serve(runner))
@@ -64,6 +72,7 @@ class ClusterApiListener:
                     server.cancel()
                     await asyncio.wait([server])
                     self._config = config
+                    self.listen_error = ""
                     server = group.create_task(self._serve(runner))
 
     async def _watch_config(self) -> AsyncIterator[ApiListenerConfig]:
@@ -92,20 +101,23 @@ class ClusterApiListener:
             log.warning("the dashboard is not served until you run `shoal cluster api enable`")
 
     async def _accept(self, runner: web.AppRunner, port: int) -> None:
-        with await _listen_when_free(port) as sock:
+        with await self._listen_when_free(port) as sock:
             log.info("listening", host=self.url)
             self._on_port_change(port)
+            self._is_bound = True
+            self.listen_error = ""
             try:
                 await accept_tls_connections(runner, sock, self.tls)
             finally:
+                self._is_bound = False
                 self._on_port_change(0)
 
-
-async def _listen_when_free(port: int) -> socket.socket:
-    host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
-    while True:
-        try:
-            return http.listen_tcp(host, port)
-        except OSError as error:
-            log.warning("cannot listen for the TCP API, retrying", port=port, error=error.strerror)
-        await asyncio.sleep(_LISTEN_RETRY_DELAY)
+    async def _listen_when_free(self, port: int) -> socket.socket:
+        host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
+        while True:
+            try:
+                return http.listen_tcp(host, port)
+            except OSError as error:
+                self.listen_error = f"cannot listen on port {port}: {os.strerror(error.errno or errno.EIO)}"
+                log.warning("cannot listen for the TCP API, retrying", port=port, error=error.strerror)
+            await asyncio.sleep(_LISTEN_RETRY_DELAY)

@@ -11,14 +11,14 @@ import click
 
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError, ConnectError
-from cli.endpoint import TLS_PORT, parse_daemon_address
+from cli.endpoint import parse_daemon_address
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.types import UINT
 from cli.node_addresses import derive_api_url
 from cli.provision.progress import HostProgress, Report, wait_until
 from cli.session import CliSession
-from common.protocol.node_access import API_HOST_LABEL, API_PORT_LABEL, parse_api_port
+from common.protocol.node_access import API_HOST_LABEL, DEFAULT_API_PORT, choose_api_port, with_api_port
 
 if TYPE_CHECKING:
     from common.responses.nodes import AddressJson
@@ -28,7 +28,7 @@ _CONNECT_TIMEOUT = 5.0  # seconds
 
 
 @click.command(cls=ShoalCommand, examples=["shoal cluster api enable && shoal user create alice --role view"])
-@click.option("--port", type=UINT, help=f"TCP port (default: the current one, or {TLS_PORT})")
+@click.option("--port", type=UINT, help=f"TCP port (default: the current one, or {DEFAULT_API_PORT})")
 @click.pass_obj
 def enable(session: CliSession, port: int | None) -> None:
     """All current and future managers listen, without a restart. Clients need TLS and a user's certificate or token."""
@@ -37,8 +37,7 @@ def enable(session: CliSession, port: int | None) -> None:
     if "IsConfigured" not in address:
         raise CliError("this manager runs an older release: run `shoal cluster upgrade` first")
     swarm = client.get("/swarm")
-    if port is None:
-        port = parse_api_port(swarm["Spec"].get("Labels") or {}) or TLS_PORT
+    port = choose_api_port(swarm["Spec"], port)
 
     urls = [derive_api_url(node, port) for node in client.get("/nodes") if node.get("ManagerStatus")]
     _set_port(client, port)
@@ -70,12 +69,7 @@ def disable(session: CliSession) -> None:
 
 def _set_port(client: DaemonClient, port: int | None) -> None:
     swarm = client.get("/swarm")
-    labels = swarm["Spec"].get("Labels") or {}
-    if port is None:
-        labels.pop(API_PORT_LABEL, None)
-    else:
-        labels[API_PORT_LABEL] = str(port)
-    client.post("/swarm/update", {**swarm["Spec"], "Labels": labels}, version=swarm["Version"]["Index"])
+    client.post("/swarm/update", with_api_port(swarm["Spec"], port), version=swarm["Version"]["Index"])
 
 
 def _wait_for_listener(tls: ssl.SSLContext, url: str, report: Report) -> None:

@@ -18,7 +18,7 @@ from common.api import http
 from common.api.response_values import struct_json, timestamp_json
 from common.auth.caller import DEPLOY, ROLES
 from common.compose.names import check_stack_name
-from common.errors import Conflict, InvalidArgument
+from common.errors import Conflict, InvalidArgument, errors_of_field
 from common.identity.certificate import Certificate, parse_pem_bundle
 from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
@@ -233,20 +233,32 @@ def _validate_spec(spec: UserSpec) -> UserSpec:
     """Validate and normalize a user spec. Raises InvalidArgument."""
     if not _USERNAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
-            f"invalid user name {spec.name!r}: use up to 63 lowercase letters, digits and _.-, starting with a letter or digit"
+            f"invalid user name {spec.name!r}: use up to 63 lowercase letters, digits and _.-, starting with a letter or digit",
+            field="Name",
         )
     if spec.role not in ROLES:
-        raise InvalidArgument(f"invalid role {spec.role!r}: use {', '.join(ROLES[:-1])} or {ROLES[-1]}")
+        raise InvalidArgument(f"invalid role {spec.role!r}: use {', '.join(ROLES[:-1])} or {ROLES[-1]}", field="Role")
+    with errors_of_field("Stacks"):
+        stacks = _validate_stacks(spec)
+    with errors_of_field("Web"):
+        hostnames = _validate_hostnames(spec)
+    return replace(spec, stacks=stacks, web=hostnames)
+
+
+def _validate_stacks(spec: UserSpec) -> list[str]:
     if spec.role == DEPLOY and not spec.stacks:
         raise InvalidArgument(f"the {DEPLOY} role requires at least one stack: pass --stack")
     if spec.role != DEPLOY and spec.stacks:
         raise InvalidArgument(f"stacks can only be assigned to the {DEPLOY} role, not to {spec.role}")
     if len(spec.stacks) > MAX_STACKS_PER_USER:
         raise InvalidArgument(f"too many stacks for one user: {len(spec.stacks)} (maximum {MAX_STACKS_PER_USER})")
+    return sorted({check_stack_name(name) for name in spec.stacks})
+
+
+def _validate_hostnames(spec: UserSpec) -> list[str]:
     if spec.role != DEPLOY and spec.web:
         raise InvalidArgument(f"hostnames can only be assigned to the {DEPLOY} role, not to {spec.role}")
-    hostnames = [_parse_host(text) for text in spec.web if text]  # `--web ''` revokes all hostnames
-    return replace(spec, stacks=sorted({check_stack_name(name) for name in spec.stacks}), web=hostnames)
+    return [_parse_host(text) for text in spec.web if text]  # `--web ''` revokes all hostnames
 
 
 def _parse_host(text: str) -> str:
@@ -261,7 +273,11 @@ def _parse_host(text: str) -> str:
 
 def _check_can_create(view: StoreView, spec: UserSpec) -> None:
     if view.find(User, "name", spec.name):
-        raise Conflict(f"name conflicts with an existing object: user {spec.name} already exists", ("user", spec.name))
+        raise Conflict(
+            f"name conflicts with an existing object: user {spec.name} already exists",
+            ("user", spec.name),
+            field="Name",
+        )
 
 
 def _user_json(user: User) -> UserJson:

@@ -115,6 +115,7 @@ import worker.agent.tasks.actions
 import worker.api.backups.backup_targets
 import worker.api.backups.backups
 import worker.api.builds.build
+import worker.api.cluster.remote_access
 import worker.api.cluster.swarm
 import worker.api.containers.archive
 import worker.api.containers.containers
@@ -438,6 +439,7 @@ API: dict[str, Any] = {
     "network doctor response": common.protocol.doctor.NetworkDiagnosis,
     "doctor request": common.protocol.checkup.CheckupRequest,
     "doctor response": common.protocol.checkup.CheckupReport,
+    "remote access request": worker.api.cluster.remote_access.EnableRemoteAccessRequest,
     "node absence response": common.protocol.checkup.NodeStopImpact,
     "volume create request": worker.api.volumes.VolumeCreateRequest,
     "pin listing": common.protocol.slot_pins.PinListing,

@@ -11,6 +11,7 @@ from common.text.addresses import join_host_port, split_address
 from worker.api.cluster_listener import ClusterApiListener
 from worker.membership.membership import NodeMembership
 
+ADDRESS_PATH = "/shoal/v1/address"
 _WILDCARD_ADDRESSES = ("0.0.0.0", "::")
 
 
@@ -18,10 +19,15 @@ def routes(settings: DaemonSettings, membership: NodeMembership, listener: Clust
     async def address(_: web.Request) -> web.Response:
         """Return the address as `Host`, which is "" if the daemon does not listen on TCP. `IsConfigured`: it is from the settings."""
         configured = advertised_tcp_host(settings, membership)
-        response: AddressJson = {"Host": configured or listener.url, "IsConfigured": bool(configured)}
+        response: AddressJson = {
+            "Host": configured or listener.url,
+            "IsConfigured": bool(configured),
+            "IsListening": listener.is_listening,
+            "ListenError": listener.listen_error,
+        }
         return http.json_response(response)
 
-    return [web.get("/shoal/v1/address", address, allow_head=False)]
+    return [web.get(ADDRESS_PATH, address, allow_head=False)]
 
 
 def advertised_tcp_host(settings: DaemonSettings, membership: NodeMembership) -> str:

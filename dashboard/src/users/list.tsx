@@ -1,0 +1,51 @@
+import { EmptyState } from "../ui/empty-state";
+import { type Column, Table } from "../ui/table";
+import { isNarrow } from "../ui/viewport";
+import type { User } from "./requests";
+
+/** Describes a user's stacks and domains on a phone, which has no space for their columns. */
+function describeGrants({ Spec }: User): string {
+  if (!isNarrow.value || !Spec.Stacks.length) return "";
+  return `Stacks: ${Spec.Stacks.join(", ")}. Domains: ${Spec.Web.join(", ") || "none"}.`;
+}
+
+function formatGrants({ Spec }: User, names: string[]): string {
+  if (Spec.Role === "admin") return "all";
+  return names.join(", ") || "–";
+}
+
+interface Props {
+  users: User[];
+  onConnect: (user: User) => void;
+  onRemove: (user: User) => void;
+}
+
+export function UserList({ users, onConnect, onRemove }: Props) {
+  if (!users.length)
+    return (
+      <EmptyState title="No users">
+        Add a user to give a teammate or a CI job access without a login on any node.
+      </EmptyState>
+    );
+  const renderActions = (user: User) => (
+    <div class="actions">
+      {user.TokenUntil && (
+        <button class="small" aria-label={`Connect ${user.Spec.Name}`} onClick={() => onConnect(user)}>
+          Connect
+        </button>
+      )}
+      <button class="small destructive" aria-label={`Remove ${user.Spec.Name}`} onClick={() => onRemove(user)}>
+        Remove
+      </button>
+    </div>
+  );
+  const columns: Column<User>[] = [
+    { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name },
+    { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, reason: describeGrants },
+    { title: "Stacks", cell: (user) => formatGrants(user, user.Spec.Stacks), minViewport: "half" },
+    { title: "Domains", cell: (user) => formatGrants(user, user.Spec.Web), minViewport: "half" },
+    { title: "Token expires", cell: ({ TokenUntil }) => TokenUntil?.slice(0, 10) ?? "–", minViewport: "wide" },
+    { title: "Actions", width: "190px", cell: renderActions },
+  ];
+  return <Table label="Users" rows={users} rowKey={({ ID }) => ID} columns={columns} />;
+}

@@ -1,0 +1,155 @@
+"""Tests the Users page against a real manager, and runs the commands that it shows."""
+
+import os
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.dashboard.live_node import button, open_route
+from tests.harness.daemon import REPO, Daemon, daemon
+from tests.harness.wait import until
+
+INITIAL_ROUTE = "users"
+USERS_PATH = "/shoal/v1/cluster/users"
+ACCESS_PATH = "/shoal/v1/cluster/api"
+
+
+@pytest.fixture(scope="module")
+def shoald() -> Iterator[Daemon]:
+    with daemon() as node:
+        node.docker("swarm", "init", "--advertise-addr", node.address)
+        yield node
+
+
+@pytest.fixture(autouse=True)
+def remove_access(shoald: Daemon) -> Iterator[None]:
+    yield
+    for user in shoald.call_api(USERS_PATH):
+        shoald.call_api(f"{USERS_PATH}/{user['ID']}", "DELETE")
+    assert shoald.shoal("cluster", "api", "disable").returncode == 0
+    until(lambda: not shoald.call_api("/shoal/v1/address")["IsListening"], "the port is closed")
+
+
+def shown_text(page: Page, label: str) -> Locator:
+    return page.get_by_role("group", name=label, exact=True).locator("pre")
+
+
+def expect_rejected_field(page: Page, label: str, message: str) -> None:
+    page.keyboard.press("Enter")
+    field = page.get_by_role("dialog").get_by_label(label, exact=True)
+    expect(field.locator("..").get_by_role("alert")).to_contain_text(message)
+    expect(field).to_be_focused()
+
+
+def run_in_new_shell(shoald: Daemon, home: Path, script: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a script on a teammate's machine, which keeps nothing between shells but its home directory."""
+    script = f'shoal() {{ {sys.executable} -m shoal "$@"; }}\n{script}'
+    command = ["nsenter", f"--net=/run/netns/{shoald.outside}", "sh", "-c", script]
+    env = {"HOME": str(home), "PATH": os.environ["PATH"], "PYTHONPATH": str(REPO)}
+    return subprocess.run(command, input=stdin, env=env, capture_output=True, text=True, timeout=120, check=False)
+
+
+@contextmanager
+def occupied_api_port(shoald: Daemon) -> Iterator[None]:
+    script = "import socket, sys; server = socket.create_server(('', 2376)); print(flush=True); sys.stdin.read()"
+    with subprocess.Popen(
+        shoald.inside(sys.executable, "-c", script), stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout.readline()
+        yield
+
+
+def test_new_user_connects_with_the_shown_commands_until_removed(page: Page, shoald: Daemon, tmp_path: Path) -> None:
+    button(page, "Add user").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Domains").fill("shop.localhost/admin")
+    for label, message, correction in (
+        ("Name", "invalid user name", "alice"),
+        ("Stacks", "at least one stack", "shop, blog"),
+        ("Domains", "only a hostname", "*.shop.localhost"),
+    ):
+        expect_rejected_field(page, label, message)
+        dialog.get_by_label(label).fill(correction)
+    create_command = shown_text(page, "Equivalent command").inner_text()
+    page.keyboard.press("Enter")
+
+    token = shown_text(page, "Token").inner_text()
+    expect(dialog).to_contain_text("No manager accepts remote connections yet")
+    page.mouse.click(2, 2)
+    for _ in range(3):
+        page.keyboard.press("Escape")
+    expect(shown_text(page, "Token")).to_be_visible()
+    open_route(page, "nodes")
+    expect(dialog).to_be_hidden()
+    page.go_back()
+    expect(shown_text(page, "Token")).to_have_text(token)
+    commands = shown_text(page, "Connect a client").inner_text()
+    button(page, "I have saved the token").click()
+    expect(dialog).to_be_hidden()
+    expect(page.get_by_role("row", name="alice deploy blog, shop *.shop.localhost")).to_be_visible()
+    storage = page.evaluate("JSON.stringify([localStorage, sessionStorage])")
+    assert token not in page.content() + page.url + storage + commands + shoald.log.read_text()
+    assert not shoald.call_api(ACCESS_PATH)["IsEnabled"]
+
+    shoald.call_api(ACCESS_PATH, "POST", body={})
+    until(lambda: shoald.call_api("/shoal/v1/address")["IsListening"], "the manager listens")
+    result = run_in_new_shell(shoald, tmp_path, commands, stdin=token)
+    assert result.returncode == 0, result.stderr
+    result = run_in_new_shell(shoald, tmp_path, "shoal --context alice service ls && shoal context show")
+    assert result.stdout.endswith("alice\n"), result.stderr
+
+    button(page, "Connect alice").click()
+    expect(shown_text(page, "Connect a client")).to_have_text(commands)
+    button(page, "Close").click()
+    spec = shoald.call_api(f"{USERS_PATH}/alice")["Spec"]
+    button(page, "Remove alice").click()
+    expect(shown_text(page, "Equivalent command")).to_have_text("shoal user rm alice")
+    button(page, "Remove").click()
+    expect(page.get_by_text("No users")).to_be_visible()
+    until(lambda: "token" in run_in_new_shell(shoald, tmp_path, "shoal service ls").stderr, "the token is rejected")
+
+    # In a terminal, the form's command creates the same user and prints the same instructions.
+    command = f"{sys.executable} -m shoal -H {shoald.url} {create_command.removeprefix('shoal')}"
+    result = run_in_new_shell(shoald, tmp_path, f"script -qec {shlex.quote(command)} /dev/null")
+    assert commands in result.stdout
+    assert shoald.call_api(f"{USERS_PATH}/alice")["Spec"] == spec
+
+
+def test_remote_access_needs_confirmation_and_reports_a_busy_port(page: Page, shoald: Daemon) -> None:
+    managers = page.get_by_role("table", name="Managers")
+    expect(managers).to_contain_text("Disabled")
+    spec = shoald.call_api("/swarm")["Spec"]
+    button(page, "Enable remote access").click()
+    page.get_by_label("Port", exact=True).fill("2377")
+    expect_rejected_field(page, "Port", "choose another port")
+    assert shoald.call_api("/swarm")["Spec"] == spec
+
+    with occupied_api_port(shoald):
+        page.get_by_label("Port", exact=True).fill("2376")
+        expect(shown_text(page, "Equivalent command")).to_have_text("shoal cluster api enable --port 2376")
+        button(page, "Enable").click()
+        expect(managers).to_contain_text("Not listening")
+        expect(managers).to_contain_text("Address already in use")
+
+        button(page, "Change port").click()
+        page.get_by_label("Port", exact=True).fill("8376")
+        button(page, "Change").click()
+        expect(managers.get_by_role("row", name=f"tcp://{shoald.address}:8376 Listening")).to_be_visible()
+    labels = {**spec.get("Labels", {}), "shoal.api.port": "8376"}
+    assert shoald.call_api("/swarm")["Spec"] == {**spec, "Labels": labels}
+
+
+def test_older_manager_is_asked_to_upgrade(page: Page) -> None:
+    page.route(f"**{ACCESS_PATH}?*", lambda route: route.fulfill(status=404, json={"message": "page not found"}))
+    try:
+        page.reload()
+        expect(page.get_by_role("region", name="Remote access")).to_contain_text("shoal cluster upgrade")
+        expect(button(page, "Enable remote access")).to_be_hidden()
+    finally:
+        page.unroute_all()

@@ -1,0 +1,38 @@
+"""Tests how a manager's report about its TCP API becomes the state that the dashboard shows."""
+
+from typing import Any
+
+import pytest
+
+from common.errors import NotFound, Unavailable
+from common.text.user_context import format_connect_commands
+from worker.api.cluster.remote_access import classify_listener
+from worker.api.tunnel.pool import TunnelNotServed
+
+HOST = {"Host": "tcp://manager:2376"}
+
+
+@pytest.mark.parametrize(
+    ("report", "port", "state", "reason"),
+    [
+        ({"Host": ""}, 0, "disabled", ""),
+        ({"Host": ""}, 2376, "starting", ""),
+        (HOST, 2376, "starting", ""),
+        (HOST | {"IsListening": True}, 2376, "listening", ""),
+        (HOST | {"IsListening": True}, 376, "starting", ""),
+        (HOST | {"IsListening": True, "IsConfigured": True}, 0, "listening", ""),
+        (HOST | {"ListenError": "in use"}, 2376, "failed", "in use"),
+        (NotFound("page not found"), 2376, "unknown", "older release"),
+        (TunnelNotServed("node is down"), 2376, "unknown", "node is down"),
+        (Unavailable("timed out"), 2376, "unknown", "timed out"),
+    ],
+)
+def test_manager_is_listening_only_if_it_reports_so(report: Any, port: int, state: str, reason: str) -> None:
+    actual_state, actual_reason = classify_listener(report, port)
+    assert actual_state == state
+    assert reason in actual_reason
+
+
+@pytest.mark.parametrize(("user", "context"), [("alice", "alice"), ("a", "user-a"), ("default", "user-default")])
+def test_connect_commands_use_a_valid_context_name(user: str, context: str) -> None:
+    assert format_connect_commands(user, HOST["Host"], "id", "PEM").endswith(f"shoal context use {context}")
