@@ -325,6 +325,7 @@ MESSAGES: dict[str, Any] = {
     "node usage sample": worker.engine.resource_usage.UsageSample,
     "variable expressions": common.model.variables.ExpressionHistory,
     "variables update": common.model.variables.VariablesUpdate,
+    "env file upload": common.model.variables.EnvFileUpload,
     "Git fetch request": common.protocol.gitops_api.PollRepositoryRequest,
     "Git fetch response": _GitFetchResponse,
     "Git poll response": common.protocol.gitops_api.PollRepositoryResponse,
