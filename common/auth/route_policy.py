@@ -172,6 +172,7 @@ DELETE /shoal/v1/cluster/backup/schedule                                 manager
 GET    /shoal/v1/cluster/backup/schedule                                 managers
 POST   /shoal/v1/cluster/backup/schedule                                 managers
 POST   /shoal/v1/cluster/backup/schedule/run                             managers
+POST   /shoal/v1/cluster/backup/schedule/update                          managers
 POST   /shoal/v1/cluster/backup/save
 POST   /shoal/v1/cluster/forget                                          managers
 DELETE /shoal/v1/cluster/imports/{name}                                  managers
@@ -305,6 +306,7 @@ POST   /shoal/v1/volumes/restore/plan                                    tunnel
 POST   /shoal/v1/volumes/snapshots                                       tunnel
 GET    /shoal/v1/volumes/targets
 POST   /shoal/v1/volumes/targets
+POST   /shoal/v1/volumes/targets/credentials
 POST   /shoal/v1/volumes/targets/key
 POST   /shoal/v1/volumes/targets/update
 DELETE /shoal/v1/volumes/targets/{name}

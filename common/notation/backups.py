@@ -5,7 +5,7 @@ Compose files can also use a map: {to: offsite, every: 6h, keep: {daily: 7, week
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from common.notation.fields import parse_int_field
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 BACKUP_LABEL = "shoal.backup"
 BACKUP_KEYS = ("to", "every", "keep")
+DEFAULT_BACKUP_INTERVAL = "24h"
 RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 _MINUTE = 60 * 10**9  # nanoseconds
 _DAY = 24 * 60 * _MINUTE
@@ -44,6 +45,17 @@ def format_backup_label(value: Mapping[str, Any] | str | bool) -> str:
         text = " ".join([str(value.get("to") or ""), *(f"{name}={setting}" for name, setting in settings.items())])
     parse_backup_schedule(text)
     return text
+
+
+def parse_schedule_options(
+    target: str, every: str = DEFAULT_BACKUP_INTERVAL, keep: Iterable[str] = ()
+) -> BackupSchedule:
+    """Parse the arguments of `shoal cluster backup-schedule set`. Raises ValueError."""
+    return parse_backup_schedule(" ".join([target, f"every={every}", *",".join(keep).split(",")]))
+
+
+def format_retention(keep: Mapping[str, int]) -> str:
+    return ",".join(f"{period}={count}" for period, count in keep.items())
 
 
 def parse_backup_schedule(text: str) -> BackupSchedule:

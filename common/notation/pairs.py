@@ -6,7 +6,7 @@ import os
 import shlex
 from collections.abc import Iterable, Mapping
 
-from common.fs.textfiles import non_comment_lines, read_text
+from common.fs.textfiles import decode_text, non_comment_lines, read_text
 
 
 def parse_key_value(text: str) -> tuple[str, str]:
@@ -59,10 +59,25 @@ def collect_environment(files: Iterable[str], flags: Iterable[str], env: Mapping
 
 def collect_credentials(files: Iterable[str], flags: Iterable[str]) -> list[str]:
     """Like `collect_environment`, but also accept the `export NAME="VALUE"` lines that providers' manuals show."""
-    settings = [
-        _validate_variable(_parse_export(line, path), path) for path in files for line in read_non_comment_lines(path)
-    ]
+    settings = [_parse_credential(line, path) for path in files for line in read_non_comment_lines(path)]
     return collect_environment((), [*settings, *flags])
+
+
+def parse_credentials(text: str) -> list[str]:
+    """Parse the text of a file for `collect_credentials`, without reading this process's environment. Raises ValueError."""
+    settings = []
+    for number, line in non_comment_lines(decode_text(text.encode())):
+        try:
+            setting = _parse_credential(line, "")
+            parse_key_value(setting)
+        except ValueError:  # its message quotes the line, which may be a secret
+            raise ValueError(f'invalid line {number}: expected NAME=VALUE or export NAME="VALUE"') from None
+        settings.append(setting)
+    return settings
+
+
+def _parse_credential(line: str, path: str) -> str:
+    return _validate_variable(_parse_export(line, path), path)
 
 
 def read_provider_settings(path: str) -> dict[str, str]:

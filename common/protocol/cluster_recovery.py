@@ -27,6 +27,19 @@ class SetBackupScheduleRequest(Spec, frozen=True, kw_only=True):
     passphrase: bytes | None = None
 
 
+class UpdateBackupScheduleRequest(Spec, frozen=True, kw_only=True):
+    """Changes the given settings of the cluster's backup schedule, or creates it. Values have the command line's syntax.
+
+    `previous` is the schedule that the user saw, or None if there was none. An empty `passphrase` keeps the current one.
+    """
+
+    to: str | None = None
+    every: str | None = None
+    keep: str | None = None
+    passphrase: str = ""
+    previous: BackupSchedule | None = None
+
+
 class BackupScheduleResponse(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """Describes the cluster's backup schedule. A requested backup is pending while `requests` exceeds the status's count."""
 

@@ -57,6 +57,12 @@ const sections: Section[] = [
         load: () => import("./backups"),
       },
       {
+        path: "targets",
+        title: "Backup targets",
+        requiredRoute: "GET /shoal/v1/volumes/targets",
+        load: () => import("./targets"),
+      },
+      {
         path: "images",
         title: "Images",
         requiredRoute: "GET /shoal/v1/registry/usage",

@@ -18,7 +18,7 @@ from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_timestamp_age
-from common.notation.backups import parse_backup_schedule
+from common.notation.backups import DEFAULT_BACKUP_INTERVAL, format_retention, parse_schedule_options
 from common.notation.units import duration_text
 from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
 
@@ -31,7 +31,7 @@ _detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait 
 _COLUMNS: Columns = {
     "Target": ("TARGET", lambda r: escape_control_chars(r.schedule.to)),
     "Every": ("EVERY", lambda r: duration_text(r.schedule.every)),
-    "Keep": ("KEEP", lambda r: ",".join(f"{period}={count}" for period, count in r.schedule.keep.items()) or "all"),
+    "Keep": ("KEEP", lambda r: format_retention(r.schedule.keep) or "all"),
     "Encryption": ("ENCRYPTED WITH", lambda r: "passphrase" if r.has_passphrase else "repository key"),
     "LastBackup": (
         "LAST BACKUP",
@@ -50,7 +50,9 @@ _COLUMNS: Columns = {
         "shoal cluster backup-schedule set offsite --every 1h --keep hourly=24,daily=7 --passphrase-file passphrase",
     ],
 )
-@click.option("--every", default="24h", metavar="DURATION", help="Interval between backups (default 24h)")
+@click.option(
+    "--every", default=DEFAULT_BACKUP_INTERVAL, metavar="DURATION", help="Interval between backups (default 24h)"
+)
 @click.option(
     "--keep",
     multiple=True,
@@ -74,7 +76,7 @@ def set_schedule(
     A backup contains the cluster state and the registry images that services need. Volumes have their own schedules.
     """
     with as_usage_error():
-        schedule = parse_backup_schedule(" ".join([target, f"every={every}", *",".join(keep).split(",")]))
+        schedule = parse_schedule_options(target, every, keep)
     passphrase = read_passphrases(passphrase_file)[0] if passphrase_file else None
     request = msgspec.to_builtins(SetBackupScheduleRequest(schedule=schedule, passphrase=passphrase))
     response = msgspec.convert(session.client.post(BACKUP_SCHEDULE_PATH, request), BackupScheduleResponse)

@@ -22,6 +22,7 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list
 from cli.show.objects import for_each_name
 from common.notation.pairs import collect_credentials
+from common.notation.restic_variables import describe_overridden_variables
 
 if TYPE_CHECKING:
     from common.responses.backups import BackupTargetCreatedJson, BackupTargetJson, BackupTargetKeyJson
@@ -154,14 +155,8 @@ def update(
 
 
 def _warn_about_overridden_variables(variables: list[str], repository: str) -> None:
-    for name, _, value in (variable.partition("=") for variable in variables):
-        if name == "RESTIC_REPOSITORY" and value != repository:
-            echo(f"WARNING: {name} is ignored in favor of the REPOSITORY argument", err=True)
-        elif name in ("RESTIC_PASSWORD_FILE", "RESTIC_PASSWORD_COMMAND"):
-            echo(
-                f"WARNING: {name} overrides the target's key and must work on every node: use --key-file instead",
-                err=True,
-            )
+    for warning in describe_overridden_variables(variables, repository):
+        echo(f"WARNING: {warning}", err=True)
 
 
 COLUMNS: ColumnsOf[BackupTargetJson] = {

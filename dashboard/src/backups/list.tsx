@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { nodes } from "../live";
+import { pageUrl } from "../router";
 import { useFetch } from "../ui/data-hooks";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
@@ -113,7 +114,7 @@ export function BackupList(props: Props) {
   if (!target)
     return (
       <EmptyState title="No backup targets yet">
-        Add one with <code>shoal volume target add NAME REPOSITORY</code>.
+        <a href={pageUrl("targets")}>Add a target</a>, or run <code>shoal volume target add NAME REPOSITORY</code>.
       </EmptyState>
     );
   return (

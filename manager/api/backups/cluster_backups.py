@@ -8,12 +8,18 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
 from common.model import BackupSchedule, Cluster, ClusterBackupPlan, ClusterBackupStatus
 from common.model.cluster_backups import CLUSTER_BACKUP_PASSPHRASE_CONTEXT, REHEARSAL_IS_READ_ONLY
 from common.model.target import NODES_PREFIX
 from common.notation.backups import format_backup_label
-from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
+from common.protocol.cluster_recovery import (
+    BACKUP_SCHEDULE_PATH,
+    BackupScheduleResponse,
+    SetBackupScheduleRequest,
+    UpdateBackupScheduleRequest,
+)
+from manager.api.backups.schedule_update import apply_schedule_update
 from manager.api.base import Endpoints
 from manager.state.backups.backup_targets import find_backup_target
 from manager.store.base import Change, PutObject, StoreView
@@ -28,6 +34,7 @@ class ClusterBackupScheduleApi(Endpoints):
             web.post(BACKUP_SCHEDULE_PATH, self.set_schedule),
             web.delete(BACKUP_SCHEDULE_PATH, self.remove),
             web.post(f"{BACKUP_SCHEDULE_PATH}/run", self.request_backup),
+            web.post(f"{BACKUP_SCHEDULE_PATH}/update", self.update_schedule),
         ]
 
     async def inspect(self, _: web.Request) -> web.Response:
@@ -36,18 +43,32 @@ class ClusterBackupScheduleApi(Endpoints):
     async def set_schedule(self, request: web.Request) -> web.Response:
         """Create or replace the schedule, and request a backup."""
         body = await http.read_json(request, SetBackupScheduleRequest)
-        _check_request(body)
-        sealed = body.passphrase and self._context.vault.seal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, body.passphrase)
+        _check_schedule(body.schedule)
+        return await self._save_schedule(lambda _: body.schedule, body.passphrase)
+
+    async def update_schedule(self, request: web.Request) -> web.Response:
+        """Change only the given settings, and request a backup."""
+        body = await http.read_json(request, UpdateBackupScheduleRequest)
+        return await self._save_schedule(
+            lambda current: apply_schedule_update(current, body), body.passphrase.encode() or None
+        )
+
+    async def _save_schedule(
+        self, build_schedule: Callable[[BackupSchedule | None], BackupSchedule], new_passphrase: bytes | None
+    ) -> web.Response:
+        if len(new_passphrase or b"") > MAX_PASSPHRASE_SIZE:
+            raise InvalidArgument(f"the passphrase is longer than {MAX_PASSPHRASE_SIZE} bytes", field="Passphrase")
+        sealed = new_passphrase and self._context.vault.seal(CLUSTER_BACKUP_PASSPHRASE_CONTEXT, new_passphrase)
 
         def edit(view: StoreView, cluster: Cluster) -> Cluster:
             if cluster.is_rehearsal:
                 raise Conflict(REHEARSAL_IS_READ_ONLY)
-            _check_target(view, cluster, body.schedule)
-            old = cluster.backup_plan or ClusterBackupPlan(schedule=body.schedule)
+            schedule = build_schedule(cluster.backup_plan.schedule if cluster.backup_plan else None)
+            with errors_of_field("To"):
+                _check_target(view, cluster, schedule)
+            old = cluster.backup_plan or ClusterBackupPlan(schedule=schedule)
             passphrase = old.passphrase if sealed is None else sealed
-            return _with_backup_request(
-                cluster, replace(old, schedule=body.schedule, passphrase=passphrase, since=view.now)
-            )
+            return _with_backup_request(cluster, replace(old, schedule=schedule, passphrase=passphrase, since=view.now))
 
         return _schedule_response(await self._update_cluster(edit))
 
@@ -71,14 +92,11 @@ class ClusterBackupScheduleApi(Endpoints):
         return await self._context.transact(build)
 
 
-def _check_request(body: SetBackupScheduleRequest) -> None:
-    schedule = body.schedule
+def _check_schedule(schedule: BackupSchedule) -> None:
     try:
         format_backup_label({"to": schedule.to, "every": f"{schedule.every}ns", "keep": schedule.keep})
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
-    if len(body.passphrase or b"") > MAX_PASSPHRASE_SIZE:
-        raise InvalidArgument(f"the passphrase is longer than {MAX_PASSPHRASE_SIZE} bytes")
 
 
 def _check_target(view: StoreView, cluster: Cluster, schedule: BackupSchedule) -> None:

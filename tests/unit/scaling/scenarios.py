@@ -171,6 +171,7 @@ _PARSED_ONLY = {
         "CheckupRequest",
         "CreateBackupTargetRequest",
         "UpdateBackupTargetRequest",
+        "UpdateBackupScheduleRequest",
         "ComposeTextRequest",
         "CheckFilesRequest",
     ),

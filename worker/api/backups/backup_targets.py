@@ -5,6 +5,7 @@ The managers store targets for the whole cluster. Standalone nodes and nodes tha
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from urllib.parse import quote
 
@@ -13,11 +14,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
-from common.errors import Conflict, InvalidArgument, NotFound, ShoalError
+from common.errors import Conflict, InvalidArgument, NotFound, ShoalError, errors_of_field
 from common.masking import mask_credentials
 from common.model import BackupTargetSpec, Target
 from common.model.base import EngineSpec
 from common.model.target import NODES_PREFIX
+from common.notation.pairs import parse_credentials
+from common.notation.restic_variables import describe_overridden_variables
 from common.protocol.backup_api import BACKUP_SITE_PATH, TARGETS_PATH, BackupSite, BackupSiteRequest
 from common.responses.backups import BackupTargetKeyJson
 from worker.api.backups.backups import VOLUMES_PATH
@@ -25,6 +28,8 @@ from worker.membership.manager_api import LocalManagerClient
 from worker.membership.membership import NodeMembership
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.targets import generate_backup_repo_key, validate_backup_target
+
+MAX_UNSTORED_KEYS = 100
 
 
 class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
@@ -42,11 +47,13 @@ class CreateBackupTargetRequest(EngineSpec, frozen=True, kw_only=True):
     def to_target(self) -> Target:
         pairs = [text.partition("=") for text in self.env]
         if any(not name or not equals for name, equals, _ in pairs):
-            raise InvalidArgument("invalid Env entry: expected NAME=VALUE")
+            raise InvalidArgument("invalid Env entry: expected NAME=VALUE", field="Env")
         environment = {name: value for name, _, value in pairs}
         password = environment.pop("RESTIC_PASSWORD", "")
         if password and self.key and password.strip() != self.key.strip():
-            raise InvalidArgument("RESTIC_PASSWORD and --key-file specify different keys: remove one of them")
+            raise InvalidArgument(
+                "RESTIC_PASSWORD and --key-file specify different keys: remove one of them", field="Key"
+            )
         target = Target(name=self.name, repository=self.repository, environment=environment, key=self.key or password)
         validate_backup_target(target)
         return target
@@ -86,6 +93,18 @@ class BackupTargetKeyRequest(EngineSpec, frozen=True, kw_only=True):
     name: str
 
 
+class ParseCredentialsRequest(EngineSpec, frozen=True, kw_only=True):
+    """Holds the text of an `--env-file` for a target at `repository`."""
+
+    text: str
+    repository: str = ""
+
+
+class ParsedCredentials(EngineSpec, frozen=True, kw_only=True):
+    env: list[str]
+    warnings: list[str]
+
+
 class BackupTargetSummary(EngineSpec, frozen=True, kw_only=True):
     """Describes a target in a list. `cluster` is set if it is shared by all nodes."""
 
@@ -107,11 +126,13 @@ class BackupTargetEndpoints:
         self._backups = backups
         self._manager = manager
         self._membership = membership
+        self._unstored_keys: dict[str, str] = {}  # by repository, oldest first
 
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get(f"{VOLUMES_PATH}/targets", self.list),
             web.post(f"{VOLUMES_PATH}/targets", self.add),
+            web.post(f"{VOLUMES_PATH}/targets/credentials", _parse_credentials),
             web.post(f"{VOLUMES_PATH}/targets/update", self.update),
             web.post(f"{VOLUMES_PATH}/targets/key", self.reveal_key),
             web.delete(f"{VOLUMES_PATH}/targets/{{name:.+}}", self.remove),
@@ -152,27 +173,42 @@ class BackupTargetEndpoints:
         if requested.name in names:
             raise Conflict(
                 f"backup target {requested.name} already exists: change it with `shoal volume target update`, "
-                f"or print its key with `shoal volume target key {requested.name}`"
+                f"or print its key with `shoal volume target key {requested.name}`",
+                field="Name",
             )
         known_key = await self._backups.normalize_key(requested, requested.key)
         known_key = known_key or targets.find_repository_key(requested.repository)
-        target = replace(requested, key=known_key or generate_backup_repo_key())
+        target = replace(requested, key=known_key or self._reserve_key(requested.repository))
 
         warning = ""
-        if body.verify and not target.repository.startswith(NODES_PREFIX):  # nodes serve only stored targets
-            await self._verify_and_store(request, target, has_key=bool(known_key))
-        else:
-            warning = await self._store_and_open(request, target)
+        with errors_of_field("Repository"):
+            if body.verify and not target.repository.startswith(NODES_PREFIX):  # nodes serve only stored targets
+                await self._verify_and_store(request, target, has_key=bool(known_key))
+            else:
+                warning = await self._store_and_open(request, target)
+        self._unstored_keys.pop(target.repository, None)
         return http.json_response(
             BackupTargetCreatedResponse(key="" if known_key else target.key, warning=warning), 201
         )
+
+    def _reserve_key(self, repository: str) -> str:
+        """Return a generated key, which stays the same until the target is stored.
+
+        A request can fail or be interrupted after it has created the repository. Only the same key lets a retry open it.
+        """
+        key = self._unstored_keys.setdefault(repository, generate_backup_repo_key())
+        if len(self._unstored_keys) > MAX_UNSTORED_KEYS:
+            del self._unstored_keys[next(iter(self._unstored_keys))]
+        return key
 
     async def _verify_and_store(self, request: web.Request, target: Target, *, has_key: bool) -> None:
         try:
             async with http.interrupt_on_disconnect(request):
                 await self._backups.verify_new_target(target, has_key=has_key)
         except ShoalError as error:
-            raise type(error)(f"backup target {target.name} was not added: {error.message}") from None
+            raise type(error)(
+                f"backup target {target.name} was not added: {error.message}", field=error.field
+            ) from None
         stored = await self._store(target)
         self._backups.targets.save(replace(stored, initialized=True))
 
@@ -256,3 +292,13 @@ class BackupTargetEndpoints:
                 raise
             await self._manager.call("DELETE", f"{TARGETS_PATH}/{quote(name, safe='')}")
         return http.empty_response()
+
+
+async def _parse_credentials(request: web.Request) -> web.Response:
+    body = await http.read_json(request, ParseCredentialsRequest)
+    try:
+        variables = await asyncio.to_thread(parse_credentials, body.text)
+    except ValueError as error:
+        raise InvalidArgument(str(error)) from None
+    warnings = await asyncio.to_thread(describe_overridden_variables, variables, body.repository)
+    return http.json_response(ParsedCredentials(env=variables, warnings=warnings))

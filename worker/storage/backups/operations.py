@@ -234,7 +234,9 @@ class BackupOperations:
         except Forbidden:
             if has_key:
                 raise
-            raise Forbidden(f"this node has no key for the repository at {target.location}: pass --key-file") from None
+            raise Forbidden(
+                f"this node has no key for the repository at {target.location}: pass --key-file", field="Key"
+            ) from None
 
     def _mark_initialized(self, target: Target) -> Target:
         initialized = replace(target, initialized=True)

@@ -231,11 +231,13 @@ def translate_restic_error(code: int, stderr: str, location: str) -> ShoalError:
     detail = mask_credentials(" ".join(dict.fromkeys(_ERROR_PREFIX.sub("", line) for line in lines if line.strip())))
     for pattern, exit_code, kind, template in _KNOWN_ERRORS:
         if code == exit_code or pattern in stderr.lower():
-            return kind(template.format(place=location))
+            field = "Key" if exit_code == _EXIT_WRONG_KEY else ""
+            return kind(template.format(place=location), field=field)
     if _REJECTED_CREDENTIALS.search(detail):  # first, because S3 reports that a revoked key "does not exist"
         return Unavailable(
             f"the server of the repository at {location} rejected the credentials: {detail.rstrip('.')}. "
-            "To replace a target's credentials, run `shoal volume target update NAME --env-file FILE`"
+            "To replace a target's credentials, run `shoal volume target update NAME --env-file FILE`",
+            field="Env",
         )
     # restic asks whether the repository exists after every failure to open it, so only the cause tells them apart.
     if code == _EXIT_NO_REPOSITORY or (_OPEN_FAILURE.search(stderr) and _MISSING_FILE.search(detail)):

@@ -15,7 +15,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
 from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.ids import check_name
 from common.masking import mask_credentials
@@ -135,8 +135,10 @@ def _repository_digest(repository: str) -> str:
 
 
 def validate_backup_target(target: Target) -> None:
-    check_name("target", target.name)
-    validate_backup_repo(target.repository)
+    with errors_of_field("Name"):
+        check_name("target", target.name)
+    with errors_of_field("Repository"):
+        validate_backup_repo(target.repository)
 
 
 def validate_local_backup_repo(text: str) -> str:

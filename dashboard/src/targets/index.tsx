@@ -1,0 +1,61 @@
+import { useState } from "preact/hooks";
+import { canCall } from "../session";
+import { useFetch, usePolling } from "../ui/data-hooks";
+import { EmptyState } from "../ui/empty-state";
+import { Loading } from "../ui/loading";
+import { Notice } from "../ui/notice";
+import { PageHeader } from "../ui/page-header";
+import { AddTargetDialog } from "./add-dialog";
+import { ClusterBackups } from "./cluster-backups";
+import { KeyDialog } from "./key-dialog";
+import { TARGETS_PATH } from "./requests";
+import { type ListedTarget, TargetTable } from "./table";
+import "./targets.css";
+import { targetsWithUnsavedKey } from "./unsaved-keys";
+import { VerifyDialog } from "./verify-dialog";
+
+const POLL_INTERVAL_MS = 3000;
+
+/** Lists the backup targets and the cluster's backup schedule. Admins only. */
+export default function Targets() {
+  const [targets, error, reload] = useFetch<ListedTarget[]>(TARGETS_PATH);
+  const [isAdding, setAdding] = useState(false);
+  const [warnings, setWarnings] = useState<string[]>([]);
+  const [revealing, setRevealing] = useState("");
+  const [verifying, setVerifying] = useState("");
+  const canAdd = canCall(`POST ${TARGETS_PATH}`);
+  const names = (targets ?? []).map(({ Name }) => Name);
+  const unsaved = targetsWithUnsavedKey.value;
+  const keyTarget = revealing || names.find((name) => unsaved.includes(name));
+  // A request from before a reload may still add its target.
+  usePolling(reload, POLL_INTERVAL_MS, canAdd && unsaved.some((name) => !names.includes(name)));
+
+  const finishAdding = async (newWarnings: string[]): Promise<void> => {
+    setWarnings(newWarnings);
+    await reload();
+    setAdding(false);
+  };
+  return (
+    <>
+      <PageHeader title="Backup targets">
+        {canAdd && (
+          <button class="primary" onClick={() => setAdding(true)}>
+            Add target
+          </button>
+        )}
+      </PageHeader>
+      {isAdding && <AddTargetDialog onAdded={finishAdding} onClose={() => setAdding(false)} />}
+      {!isAdding && keyTarget && <KeyDialog key={keyTarget} name={keyTarget} onClose={() => setRevealing("")} />}
+      {verifying && <VerifyDialog name={verifying} onClose={() => setVerifying("")} />}
+      {warnings.map((warning) => (
+        <Notice key={warning} tone="warn">
+          {warning}
+        </Notice>
+      ))}
+      {error && <EmptyState title="Failed to load backup targets">{error}</EmptyState>}
+      {!error && !targets && <Loading />}
+      {targets && <TargetTable targets={targets} onShowKey={setRevealing} onVerify={setVerifying} />}
+      {targets && <ClusterBackups targets={names} />}
+    </>
+  );
+}

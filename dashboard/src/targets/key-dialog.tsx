@@ -1,0 +1,61 @@
+import { useEffect, useState } from "preact/hooks";
+import { Checkbox } from "../ui/checkbox";
+import { CopyableText, EquivalentCommand } from "../ui/copyable";
+import { Dialog } from "../ui/dialog";
+import { downloadFile } from "../ui/download";
+import { Form } from "../ui/form";
+import { Notice } from "../ui/notice";
+import { shellCommand } from "../ui/shell";
+import { fetchKey, keyFileName } from "./requests";
+import { setKeyUnsaved, targetsWithUnsavedKey } from "./unsaved-keys";
+
+/** Shows a target's key. For a new target, the dialog stays open until the user confirms that the key is saved. */
+export function KeyDialog({ name, onClose }: { name: string; onClose: () => void }) {
+  const [key, setKey] = useState("");
+  const [error, setError] = useState("");
+  const [isStored, setStored] = useState(false);
+  const [dismissals, setDismissals] = useState(0);
+  const mustSave = targetsWithUnsavedKey.value.includes(name);
+  const command = `${shellCommand(["shoal", "volume", "target", "key", name])} > ${keyFileName(name)}`;
+
+  const load = (): void => void fetchKey(name).then(setKey, ({ message }: Error) => setError(message));
+  useEffect(load, [name]);
+
+  const finish = async (): Promise<void> => {
+    setKeyUnsaved(name, false);
+    onClose();
+  };
+  // Browsers close a dialog on a repeated Escape whatever the page does, so each attempt mounts it again.
+  const dismiss = mustSave ? () => setDismissals(dismissals + 1) : onClose;
+
+  if (!key && !error) return null;
+  if (!key)
+    return (
+      <Notice tone="bad">
+        Cannot load the key of {name}: {error}{" "}
+        <button class="small" onClick={load}>
+          Retry
+        </button>
+      </Notice>
+    );
+  return (
+    <Dialog key={dismissals} title={`Save the key of ${name}`} onClose={dismiss}>
+      <Form action="Done" canSubmit={isStored || !mustSave} submit={finish}>
+        <p>
+          Store this key and the repository's credentials outside the cluster. If the cluster is lost, the backups
+          cannot be read without them.
+        </p>
+        <CopyableText label="Repository key" text={key} />
+        <div class="actions">
+          <button type="button" onClick={() => downloadFile(keyFileName(name), `${key}\n`)}>
+            Download key
+          </button>
+        </div>
+        <EquivalentCommand lines={[command]} />
+        {mustSave && (
+          <Checkbox label="I have stored the key outside the cluster" checked={isStored} onChange={setStored} />
+        )}
+      </Form>
+    </Dialog>
+  );
+}

@@ -1,0 +1,63 @@
+/** Adds backup targets with the requests of `shoal volume target add`. */
+import { ApiError, sendJson } from "../api";
+import { BACKUPS_PATH } from "../backups/requests";
+import { blameField } from "../ui/form";
+import { shellCommand } from "../ui/shell";
+
+export const TARGETS_PATH = `${BACKUPS_PATH}/targets`;
+const MAY_HOLD_SECRET = /:\/\/.*@|[?=]/; // a password in a URL, a query, or options of an rclone remote
+
+export interface NewTarget {
+  name: string;
+  repository: string;
+  credentials: string; // the text of an env file
+  key: string;
+}
+
+interface ParsedCredentials {
+  Env: string[];
+  Warnings: string[];
+}
+
+/** Posts to an endpoint that older managers lack. */
+export async function postOrAskForUpgrade<T>(path: string, body: unknown): Promise<T> {
+  try {
+    return await sendJson<T>("POST", path, body);
+  } catch (error) {
+    const isUnknown = error instanceof ApiError && (error.code === "unknown_endpoint" || error.status === 405);
+    if (isUnknown) throw new Error("Nothing was changed. Upgrade the cluster first, or run the equivalent command.");
+    throw error;
+  }
+}
+
+async function parseCredentials({ repository, credentials }: NewTarget): Promise<ParsedCredentials> {
+  if (!credentials.trim()) return { Env: [], Warnings: [] };
+  return postOrAskForUpgrade(`${TARGETS_PATH}/credentials`, { Repository: repository, Text: credentials });
+}
+
+/** Verifies and stores a target, and returns the server's warnings. */
+export async function addTarget(target: NewTarget): Promise<string[]> {
+  const { Env, Warnings } = await blameField("Env", parseCredentials(target));
+  const request = { Name: target.name, Repository: target.repository, Env, Key: target.key, Verify: true };
+  const { Warning } = await sendJson<{ Warning: string }>("POST", TARGETS_PATH, request);
+  if (Warning) return [...Warnings, `This node cannot use ${target.name} yet: ${Warning}`];
+  return Warnings;
+}
+
+export async function fetchKey(Name: string): Promise<string> {
+  const { Key } = await sendJson<{ Key: string }>("POST", `${TARGETS_PATH}/key`, { Name });
+  return Key;
+}
+
+/** Returns a file name for the key. An unnamed target is listed under its path or URL. */
+export const keyFileName = (name: string): string => `${name.replace(/[^\w.-]+/g, "_")}.key`;
+
+export function formatAddCommand({ name, repository, credentials, key }: NewTarget): string {
+  const shownName = name || "NAME";
+  const shownRepository = !repository || MAY_HOLD_SECRET.test(repository) ? "REPOSITORY" : repository;
+  const words = ["shoal", "volume", "target", "add", shownName, shownRepository];
+  if (credentials.trim()) words.push("--env-file", `${shownName}.env`);
+  if (key) return shellCommand([...words, "--key-file", keyFileName(shownName)]);
+  if (credentials.includes("RESTIC_PASSWORD=")) return shellCommand(words); // prints no key
+  return `${shellCommand(words)} > ${keyFileName(shownName)}`;
+}

@@ -1,0 +1,88 @@
+import { useState } from "preact/hooks";
+import { ApiError } from "../api";
+import { EquivalentCommand } from "../ui/copyable";
+import { Dialog } from "../ui/dialog";
+import { SelectField, TextField } from "../ui/field";
+import { Form } from "../ui/form";
+import { postOrAskForUpgrade } from "./requests";
+import {
+  SCHEDULE_PATH,
+  type ScheduleReport,
+  type ScheduleText,
+  fetchSchedule,
+  formatSchedule,
+  formatScheduleCommand,
+} from "./schedule";
+
+const CURRENT_PASSPHRASE_HINT = "Leave it empty to keep the current passphrase. Store a new one outside the cluster.";
+const NO_PASSPHRASE_HINT =
+  "Without one, the repository's key also decrypts the cluster's secrets, and every node that backs up a volume to " +
+  "this target has that key. Store the passphrase outside the cluster.";
+
+interface Props {
+  report: ScheduleReport | null;
+  targets: readonly string[];
+  onSaved: (report: ScheduleReport) => void;
+  onClose: () => void;
+}
+
+/** Edits the schedule. It sends only the edited fields, because a stale retention policy would delete backups. */
+export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
+  const [previous, setPrevious] = useState(report);
+  const [defaults] = useState({ To: targets[0] ?? "", Every: "24h", Keep: "" });
+  const [edits, setEdits] = useState<Partial<ScheduleText>>({});
+  const [passphrase, setPassphrase] = useState("");
+  const initial = previous ? formatSchedule(previous.Schedule) : defaults;
+  const values = { ...initial, ...edits };
+
+  const edit = (field: keyof ScheduleText) => (text: string) => {
+    const changed = { ...edits, [field]: text };
+    if (text === initial[field]) delete changed[field];
+    setEdits(changed);
+  };
+  const submit = async (): Promise<void> => {
+    const base = previous ? { Previous: previous.Schedule } : { To: values.To };
+    const request = { ...base, ...edits, Every: edits.Every?.trim(), Passphrase: passphrase };
+    try {
+      onSaved(await postOrAskForUpgrade<ScheduleReport>(`${SCHEDULE_PATH}/update`, request));
+    } catch (error) {
+      if (error instanceof ApiError && error.status === 409) setPrevious(await fetchSchedule());
+      throw error;
+    }
+    onClose();
+  };
+  const options = [...new Set([...targets, values.To])].map((name) => [name, name] as const);
+  return (
+    <Dialog title="Cluster backup schedule" onClose={onClose}>
+      <Form action="Save schedule" submit={submit} onCancel={onClose}>
+        <p>
+          Saving starts a backup immediately, and then deletes the cluster backups that the retention does not keep.
+        </p>
+        <SelectField name="To" label="Target" value={values.To} onChange={edit("To")} options={options} />
+        <TextField
+          name="Every"
+          label="Interval"
+          value={values.Every}
+          onInput={edit("Every")}
+          hint="Such as 30m, 6h or 24h."
+        />
+        <TextField
+          name="Keep"
+          label="Retention"
+          value={values.Keep}
+          onInput={edit("Keep")}
+          hint="Counts for last, hourly, daily, weekly, monthly or yearly, such as daily=7,weekly=4. Leave it empty to keep all backups."
+        />
+        <TextField
+          name="Passphrase"
+          label="Passphrase"
+          value={passphrase}
+          onInput={setPassphrase}
+          secret
+          hint={previous?.HasPassphrase ? CURRENT_PASSPHRASE_HINT : NO_PASSPHRASE_HINT}
+        />
+        <EquivalentCommand lines={[formatScheduleCommand(values, Boolean(passphrase))]} />
+      </Form>
+    </Dialog>
+  );
+}
