@@ -1,0 +1,64 @@
+"""Tests how a node parses a new backup target's credentials and chooses its key."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from aiohttp.test_utils import TestClient, TestServer
+
+from common.api import http
+from common.errors import Unavailable
+from common.notation.pairs import collect_credentials
+from worker.api.backups.backup_targets import BackupTargetEndpoints
+from worker.storage.backups.targets import BackupTargetStore
+
+PATH = "/shoal/v1/volumes/targets"
+
+
+@pytest.fixture
+def backups(tmp_path: Path) -> Mock:
+    return Mock(
+        targets=BackupTargetStore(tmp_path), normalize_key=AsyncMock(return_value=""), verify_new_target=AsyncMock()
+    )
+
+
+@pytest.fixture
+async def client(backups: Mock) -> AsyncIterator[TestClient[Any, Any]]:
+    app = http.create_http_application()
+    app.add_routes(BackupTargetEndpoints(backups, Mock(has_local_manager=False), Mock()).routes())
+    async with TestClient(TestServer(app)) as client:
+        yield client
+
+
+async def test_retry_uses_the_key_that_may_have_created_the_repository(
+    client: TestClient[Any, Any], backups: Mock
+) -> None:
+    backups.verify_new_target.side_effect = [Unavailable("the connection was lost"), None, None]
+    request = {"Name": "nas", "Repository": "/nas", "Verify": True}
+    assert (await client.post(PATH, json=request)).status == 503
+    await client.post(PATH, json=request | {"Name": "other", "Repository": "/other"})
+    created = await (await client.post(PATH, json=request)).json()
+
+    first, other, retried = (call.args[0].key for call in backups.verify_new_target.call_args_list)
+    assert first == retried == created["Key"] == backups.targets.find("nas").key
+    assert other != first
+
+
+async def test_credentials_are_parsed_like_an_env_file(client: TestClient[Any, Any], tmp_path: Path) -> None:
+    text = '\ufeff# S3\r\nexport A="b c"\r\n\n  D=$HOME#=\nRESTIC_REPOSITORY=/other'
+    file = tmp_path / "s3.env"
+    file.write_text(text)
+    response = await client.post(f"{PATH}/credentials", json={"Text": text, "Repository": "/nas"})
+    assert await response.json() == {
+        "Env": collect_credentials([str(file)], []),
+        "Warnings": ["RESTIC_REPOSITORY is ignored in favor of the REPOSITORY argument"],
+    }
+
+
+@pytest.mark.parametrize("line", ["PATH", "export PATH", "=hush", "A = hush", 'export A="hush'])
+async def test_invalid_credentials_reveal_no_value(client: TestClient[Any, Any], line: str) -> None:
+    response = await client.post(f"{PATH}/credentials", json={"Text": f"A=1\n{line}"})
+    assert response.status == 400
+    assert await response.json() == {"message": 'invalid line 2: expected NAME=VALUE or export NAME="VALUE"'}
