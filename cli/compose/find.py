@@ -32,6 +32,7 @@ from common.compose.variables import (
 from common.composefile.interpolate import UnsetCallback, ignore_unset_variable
 from common.composefile.load import (
     MergedComposeFiles,
+    derive_project_name,
     load_compose,
     project_directory,
     read_project_name,
@@ -412,9 +413,7 @@ def _first_existing_file(directory: str, names: Sequence[str]) -> str:
 
 def stack_name(name: str, source: str) -> str:
     """Return `name`, or a name derived from the directory or repository `source`. Raises CliError."""
-    return _validate_project_name(
-        name or sanitize_project_name(os.path.basename(source.rstrip("/")).removesuffix(".git"))
-    )
+    return _validate_project_name(name or derive_project_name(source))
 
 
 def _validate_project_name(name: str) -> str:

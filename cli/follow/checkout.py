@@ -13,7 +13,7 @@ from cli.compose.find import ComposeProject
 from cli.credentials import CredentialStore
 from cli.follow.boundary import check_inside_checkout
 from cli.follow.events import EventWriter, LoggedStatusLines
-from cli.follow.project import describe_followed_files, find_followed_name, load_followed_project
+from cli.follow.project import describe_followed_project, find_followed_name, load_followed_project
 from cli.stack.build.flags import BuildFlags
 from cli.stack.build.prepare import plan_images
 from cli.stack.checkout.variables import require_stored_variables, warn_about_env_files
@@ -21,7 +21,7 @@ from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
 from cli.stack.commit.plan_masking import mask_plan_values
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
-from common.compose.variables import SELECTION_VARIABLES, split_variable_key
+from common.compose.variables import SELECTION_VARIABLES, StoredVariables, split_variable_key
 from common.protocol.checkout_job import CheckoutJob
 
 
@@ -32,7 +32,9 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
         with redirect_stdout(events), redirect_stderr(events):
             if job.get("finds_files"):
                 stored = require_stored_variables(client, job["stack"])
-                events.send(describe_followed_files(job, stored, DeployTargetNode(client)))
+                _hide_stored_values(events, stored)
+                for event in describe_followed_project(job, stored, DeployTargetNode(client)):
+                    events.send(event)
             elif job.get("finds_name"):
                 events.send({"ProjectName": find_followed_name(job)})
             else:
@@ -45,7 +47,7 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     for registry, auth in job["credentials"].items():
         CredentialStore().save(registry, {"username": "", "password": "", **auth})
     stored = require_stored_variables(client, job["stack"])
-    events.hide(value for key, value in stored.values.items() if split_variable_key(key)[1] not in SELECTION_VARIABLES)
+    _hide_stored_values(events, stored)
 
     node = DeployTargetNode(client)
     root = Path.cwd()
@@ -65,6 +67,10 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
 
     print_plan_notes(plan)
     print(*format_deploy_plan(mask_plan_values(plan, stored.values.values())), sep="\n")
+
+
+def _hide_stored_values(events: EventWriter, stored: StoredVariables) -> None:
+    events.hide(value for key, value in stored.values.items() if split_variable_key(key)[1] not in SELECTION_VARIABLES)
 
 
 def _can_keep_checkout(project: ComposeProject) -> bool:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
+from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES, ComposeProject, ComposeProjectOptions, ProjectLoader
 from cli.escape import echo
+from cli.follow.variables import list_missing_env_files, list_project_variables, read_without_required_values
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.variables import DOTENV, StoredVariables, project_variables, stored_compose_files
 from common.composefile.load import sanitize_project_name
@@ -28,10 +31,28 @@ def find_followed_name(job: CheckoutJob) -> str:
     return job["stack"] if name == checkout_name else name
 
 
-def describe_followed_files(job: CheckoutJob, stored: StoredVariables, node: DeployTargetNode) -> dict[str, Any]:
-    """Return the BuildEvent that lists the compose files, with the override file if the stack does not use it yet."""
+def describe_followed_project(
+    job: CheckoutJob, stored: StoredVariables, node: DeployTargetNode
+) -> Iterator[dict[str, Any]]:
+    """Yield the BuildEvents that list the compose files and, if the job requests them, the variables. Raises CliError."""
+    if files := job.get("compose_files"):
+        stored = stored._replace(values={**stored.values, "COMPOSE_FILE": files})
     options = _choose_files(job, stored, node)
-    names = [name for name in _create_loader(options, stored).find_files().names if name != DOTENV]
+    yield _describe_files(job, options, stored, node)
+    if not job.get("finds_variables"):
+        return
+
+    compose = read_without_required_values(_create_loader(options, stored))
+    with reporting_compose_errors(file=compose):
+        yield from ({"Variable": variable} for variable in list_project_variables(compose))
+        yield from ({"MissingEnvFile": name} for name in list_missing_env_files(compose))
+
+
+def _describe_files(
+    job: CheckoutJob, options: ComposeProjectOptions, stored: StoredVariables, node: DeployTargetNode
+) -> dict[str, Any]:
+    """Return the BuildEvent that lists the compose files, with the override file if the stack does not use it yet."""
+    names = [name for name in _create_loader(options, stored).for_selection().find_files().names if name != DOTENV]
 
     is_chosen = options.files or stored_compose_files(project_variables(stored.values))
     deployed = _list_deployed_files(node.fetch_stack_summary(job["stack"]))
@@ -56,7 +77,10 @@ def _choose_files(job: CheckoutJob, stored: StoredVariables, node: DeployTargetN
     if options.files:
         path = os.path.abspath(options.files[0])
         is_listed = any(path.endswith(os.sep + os.path.normpath(name)) for name in listed)
-        if is_listed and (len(listed) == 1 or not _has_overridden_stored_files(node, job["stack"], path)):
+        is_new_list = bool(job.get("compose_files"))
+        if is_listed and (
+            len(listed) == 1 or is_new_list or not _has_overridden_stored_files(node, job["stack"], path)
+        ):
             return options._replace(files=())
         if listed:
             echo(f"WARNING: --path {job['path']} overrides the stored COMPOSE_FILE", err=True)

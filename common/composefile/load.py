@@ -318,6 +318,11 @@ def sanitize_project_name(name: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
+def derive_project_name(source: str) -> str:
+    """Return the name of a project that is named after its directory or repository."""
+    return sanitize_project_name(os.path.basename(source.rstrip("/")).removesuffix(".git"))
+
+
 def _project_name(files: Sequence[YamlDocument], env: Mapping[str, str], directory: str) -> str:
     """Return the project name from the environment, a file or the directory, in that order."""
     if name := env.get("COMPOSE_PROJECT_NAME"):

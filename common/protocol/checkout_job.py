@@ -23,3 +23,5 @@ class CheckoutJob(TypedDict):
     credentials: dict[str, dict[str, str]]  # by registry
     finds_name: NotRequired[bool]  # only report the project's name
     finds_files: NotRequired[bool]  # report its compose files instead
+    finds_variables: NotRequired[bool]  # and its variables
+    compose_files: NotRequired[str]  # replaces the stored COMPOSE_FILE in that report

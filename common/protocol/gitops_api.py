@@ -31,6 +31,7 @@ class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     """Requests one attempt of a build, with the permissions of `caller`. `credentials` is an X-Registry-Config header.
 
     With `finds_name`, the daemon only reports the name of the project, or its compose files if `finds_files` is set too.
+    `finds_variables` adds the variables to the files. Both are then read as if `compose_files` were the stored COMPOSE_FILE.
     """
 
     repository: PollRepositoryRequest
@@ -39,6 +40,17 @@ class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     credentials: str = ""
     finds_name: bool = False
     finds_files: bool = False
+    finds_variables: bool = False
+    compose_files: str = ""
+
+
+class ProjectVariable(Spec, frozen=True, kw_only=True):
+    """Describes a variable that a project uses. `source` is "cluster" or ".env" if it has a value there."""
+
+    name: str
+    required: bool = False
+    default: str = ""
+    source: str = ""
 
 
 class BuildEvent(Spec, frozen=True, kw_only=True):
@@ -51,4 +63,7 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     project_name: str = ""
     files: list[str] = []
     new_override_file: str = ""  # one of `files`
+    variable: ProjectVariable | None = None
+    missing_env_file: str = ""
     error: str = ""
+    error_field: str = ""  # the setting that caused `error`

@@ -115,11 +115,17 @@ class StackSummaryJson(StackOriginsJson, total=False):
     Source: SourceJson | None
 
 
+class CommitRoleJson(TypedDict):
+    Role: str
+    Description: str
+
+
 class GitOpsStateJson(TypedDict, total=False):
     """Only a stack that follows a repository has these keys."""
 
     Follow: GitOpsSourceJson
     Commit: str
+    CommitRole: CommitRoleJson
     IsNewFollow: bool
     Trouble: str
 
@@ -143,3 +149,23 @@ class FollowedFilesJson(TypedDict, total=False):
 
     Files: list[str]
     NewOverrideFile: str
+
+
+class ProjectVariableJson(TypedDict):
+    Name: str
+    Required: bool
+    Default: str
+    Source: str
+
+
+class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):
+    """Describes the response of the same request with variables=1."""
+
+    Exists: bool
+    Current: GitOpsSourceJson | None
+    Settings: GitOpsSourceJson
+    CommitRole: CommitRoleJson
+    LastBuild: int
+    Variables: list[ProjectVariableJson]
+    MissingEnvFiles: list[str]
+    ProjectError: str  # the repository was fetched, but its project cannot be read

@@ -27,6 +27,12 @@ const sections: Section[] = [
     pages: [
       { path: "stacks", title: "Stacks", load: () => import("./stacks") },
       { path: "deploy", title: "Deploy", requiredRoute: "POST /dashboard/project", load: () => import("./deploy") },
+      {
+        path: "connect",
+        title: "Connect",
+        requiredRoute: "POST /shoal/v1/cluster/stacks/{name}/follow",
+        load: () => import("./connect"),
+      },
     ],
   },
   {

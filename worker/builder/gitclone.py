@@ -104,7 +104,9 @@ async def resolve_remote_commit(source: GitSource, directory: Path, environment:
     refs = [line.partition("\t") for line in output.splitlines()]
     commit = next((commit for commit, _, name in refs if name == reference), "")
     if not commit:
-        raise InvalidArgument(f"ref {reference.removeprefix('refs/heads/')!r} not found in {source.url}")
+        raise InvalidArgument(
+            f"ref {reference.removeprefix('refs/heads/')!r} not found in {source.url}", field="Branch"
+        )
     return commit
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -20,11 +21,12 @@ from cli.flags.usage import warn_ignored
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.stack.confirm.announce import announce_remote_target
+from common.follow_settings import merge_follow_settings
 from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
-    from common.responses.stacks import FollowedFilesJson, FollowedNameJson, StackDetailJson
+    from common.responses.stacks import FollowedFilesJson, FollowedNameJson, GitOpsStateJson, StackDetailJson
 
 
 @click.command(
@@ -124,8 +126,9 @@ def follow(
     announce_remote_target(session, "Stack", name)
     if user or timeout is not None:
         _check_builds_supported(session.client, name)
-    previous = _fetch_kept_settings(session.client, name, repository)
-    request = previous | request
+    previous = dict(_fetch_follow_state(session.client, name).get("Follow", {}))
+    with reporting_compose_errors():
+        request = merge_follow_settings(previous, request)
     files = _confirm_files(session.client, name, request)
     session.client.post(stack_api_path(name, "follow"), request, headers)
     print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
@@ -133,6 +136,14 @@ def follow(
         _print_source_changes(name, previous, request | {"URL": normalize_git_url(repository)})
     if files:
         echo(f"Compose files: {', '.join(files)}")
+    _print_commit_role(session.client, name)
+
+
+def _print_commit_role(client: DaemonClient, stack: str) -> None:
+    """Print nothing if the manager runs 0.6.0 or earlier."""
+    with suppress(CliError):  # the stack already follows, so the command has succeeded
+        if role := _fetch_follow_state(client, stack).get("CommitRole"):
+            echo(role["Description"])
 
 
 def _print_source_changes(stack: str, before: Mapping[str, Any], after: Mapping[str, Any]) -> None:
@@ -177,24 +188,14 @@ def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, A
         return default  # the manager runs 0.3.0, or the next request reports the missing secret
 
 
-def _fetch_kept_settings(client: DaemonClient, stack: str, repository: str) -> dict[str, Any]:
+def _fetch_follow_state(client: DaemonClient, stack: str) -> GitOpsStateJson:
     try:
         deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
     except ApiError as error:
         if error.status != 404:
             raise
         return {}
-    settings = deployed.get("Follow", {})
-    if settings and _server_of(settings.get("URL", "")) != _server_of(repository):
-        settings.pop("Secret", None)  # a token must not reach another server
-    return dict(settings)
-
-
-@reporting_compose_errors()
-def _server_of(repository: str) -> str:
-    """Return the URL up to its path. It can also have the form USER@HOST:PATH."""
-    url = normalize_git_url(repository)
-    return "/".join(url.split("/")[:3]) if "://" in url else url.partition(":")[0]
+    return deployed
 
 
 def _check_builds_supported(client: DaemonClient, stack: str) -> None:

@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import { sendJson } from "../api";
 import { labelsCodec } from "../services/codecs";
 import { canManage, grantedStacks, session } from "../session";
+import { encodeBase64 } from "../ui/base64";
 import { Dialog } from "../ui/dialog";
 import { Form } from "../ui/form";
 import { useFetch } from "../ui/data-hooks";
@@ -78,12 +79,6 @@ export function StoredFileList({ kind }: { kind: "secrets" | "configs" }) {
 }
 
 const decodeBase64 = (encoded: string): Uint8Array => Uint8Array.from(atob(encoded), (char) => char.charCodeAt(0));
-
-function encodeBase64(bytes: Uint8Array): string {
-  let text = "";
-  for (const byte of bytes) text += String.fromCharCode(byte);
-  return btoa(text);
-}
 
 function CreateFileDialog({ kind, singular, onClose }: { kind: string; singular: string; onClose: () => void }) {
   const [name, setName] = useState("");

@@ -1,4 +1,5 @@
 import { sendJson } from "../api";
+import { FollowedRepository } from "../connect/followed-repository";
 import { FindingList } from "../findings/list";
 import { services } from "../live";
 import { findPreview } from "../previews/store";
@@ -71,10 +72,10 @@ function Summary({ stack, details, members }: { stack: Stack; details: StackDeta
           ["Revision", stack.revision ? [stack.revision, stack.status].filter(Boolean).join(", ") : "none"],
           ["Deployed", stack.at > 0 && <RelativeTime at={stack.at} />],
           ["Deployed by", stack.by !== details?.Follow?.URL && stack.by],
-          ["Git repository", details?.Follow && [details.Follow.URL, details.Follow.Branch].filter(Boolean).join(" ")],
         ]}
       />
       {members.length ? <ServiceTable services={members} /> : <EmptyState title="No services" />}
+      {details && <FollowedRepository details={details} />}
     </>
   );
 }

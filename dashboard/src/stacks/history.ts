@@ -37,13 +37,29 @@ export interface ServingRevision {
   Services: string[];
 }
 
+export interface FollowSettings {
+  URL: string;
+  Branch?: string;
+  Path?: string;
+  ExplicitPath?: boolean;
+  Secret?: string;
+  User?: string;
+}
+
+export interface CommitRole {
+  Role: string;
+  Description: string;
+}
+
 /** Managers of version 0.3.0 omit `History` and `Serving`. */
 export interface StackDetails {
   Name: string;
   Revisions: Revision[];
   History?: Deploy[];
   Serving?: ServingRevision[];
-  Follow?: { URL: string; Branch?: string };
+  Follow?: FollowSettings;
+  CommitRole?: CommitRole; // managers of version 0.6.0 omit it
+  Commit?: string; // the last one that was deployed with these settings
   Trouble?: string;
 }
 

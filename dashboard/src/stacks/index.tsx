@@ -1,3 +1,4 @@
+import { canFollow } from "../connect/requests";
 import { connection, stacks } from "../live";
 import { type PageProps, pageUrl } from "../router";
 import { canCall } from "../session";
@@ -18,6 +19,11 @@ export default function Stacks({ segments: [name, tab] }: PageProps) {
     <>
       <PageHeader title="Stacks" note={<span class="hint">{formatCount(productionStacks.value.length, "stack")}</span>}>
         <SearchField label="Search stacks" />
+        {canFollow() && (
+          <a class="button" href={pageUrl("connect")}>
+            Connect a repository
+          </a>
+        )}
         {canCall("POST /dashboard/project") && (
           <a class="button primary" href={pageUrl("deploy")}>
             Deploy

@@ -1,4 +1,4 @@
-"""Serves the endpoint that finds the stack name and the compose files of a repository, for which the local daemon has to fetch it."""
+"""Serves the endpoint that finds the stack name, compose files and variables of a repository, which the local daemon fetches."""
 
 from __future__ import annotations
 
@@ -8,21 +8,44 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from common.api import http
+from common.api.response_values import optional_struct_json, struct_json
 from common.auth.caller import DEPLOY, Caller
 from common.compose.names import check_stack_name
-from common.errors import InvalidArgument
+from common.compose.variables import check_stored_variables
+from common.errors import InvalidArgument, errors_of_field
 from common.ids import random_object_id
 from common.model import SECOND, GitOpsSource, Stack, StackSpec
-from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
-from common.responses.stacks import FollowedFilesJson, FollowedNameJson
+from common.protocol.gitops_api import BuildEvent, DeployCommitRequest, PollRepositoryRequest
+from common.responses.stacks import (
+    FollowedFilesJson,
+    FollowedNameJson,
+    FollowedProjectJson,
+    GitOpsSourceJson,
+    ProjectVariableJson,
+)
 from manager.api.base import Endpoints
 from manager.api.stacks.stacks import PATH
 from manager.context import Context
 from manager.local_daemon import LocalDaemonClient
-from manager.stacks.gitops.followed_name import choose_followed_name
-from manager.stacks.gitops.gitops import create_poll_request, validate_gitops_settings
+from manager.stacks.gitops.commit_role import describe_commit_role
+from manager.stacks.gitops.followed_name import choose_followed_name, has_stack
+from manager.stacks.gitops.gitops import check_can_follow, create_poll_request, validate_gitops_settings
+from manager.stacks.gitops.settings_update import FollowUpdate, check_settings_unchanged
+from manager.stacks.revisions import find_stack
 
 FILE_LOOKUP_TIMEOUT = 60 * SECOND
+
+
+class InspectionRequest(FollowUpdate, frozen=True, kw_only=True):
+    """Asks what an update would deploy. `expected` is optional.
+
+    `key` and `compose_files` stand in for a secret and a COMPOSE_FILE that are not stored yet, so a mistake leaves nothing behind.
+    With `finds_name`, the stack is chosen as by `stack follow` without -p, and the name in the path is ignored.
+    """
+
+    key: str = ""
+    compose_files: str = ""
+    finds_name: bool = False
 
 
 class FollowedNameApi(Endpoints):
@@ -37,7 +60,11 @@ class FollowedNameApi(Endpoints):
         """Return the `Name` of the stack for a GitOpsSource. The path holds the name of the repository.
 
         With `files=1`, it holds the name of the stack, and the response has the `Files` and any `NewOverrideFile` instead.
+        With `variables=1`, the body is an InspectionRequest, and the response is a FollowedProjectJson.
         """
+        if http.query_bool(request, "variables"):
+            return await self._inspect(request)
+
         default = check_stack_name(request.match_info["name"])
         source = validate_gitops_settings(await http.read_json(request, GitOpsSource))
         await self._context.store.barrier()
@@ -51,13 +78,63 @@ class FollowedNameApi(Endpoints):
         response: FollowedNameJson = {"Name": name}
         return http.json_response(response)
 
-    async def _read_project_name(self, default: str, source: GitOpsSource) -> str:
-        events = await self._read_checkout(default, source, finds_files=False)
+    async def _inspect(self, request: web.Request) -> web.Response:
+        body = await http.read_json(request, InspectionRequest)
+        with errors_of_field("ComposeFiles"):
+            check_stored_variables({"COMPOSE_FILE": body.compose_files})
+        await self._context.store.barrier()
+
+        async with http.interrupt_on_disconnect(request):
+            with errors_of_field("Name"):
+                name = await self._choose_name(body) if body.finds_name else request.match_info["name"]
+                check_stack_name(name)
+            return http.json_response(await self._describe_project(name, body))
+
+    async def _choose_name(self, body: InspectionRequest) -> str:
+        from common.composefile.load import derive_project_name  # most managers never need the compose loader
+
+        source = body.settings.apply_to(None)
+        default = check_stack_name(derive_project_name(source.url))
+        read_name = partial(self._read_project_name, default, inspection=body)
+        return await choose_followed_name(self._context.view, default, source, read_name)
+
+    async def _describe_project(self, name: str, body: InspectionRequest) -> FollowedProjectJson:
+        view = self._context.view
+        if body.expected:
+            check_settings_unchanged(view, name, body.expected)
+        stack = find_stack(view, name) or Stack(id="", spec=StackSpec(name=name))
+        source = body.settings.apply_to(stack.follow)
+        if body.key:
+            source = replace(source, secret="")
+        check_can_follow(view, name, source)
+
+        events = await self._read_checkout(name, source, finds_files=True, inspection=body)
+        view = self._context.view
+        return {
+            "Name": name,
+            "Exists": has_stack(view, name),
+            "Current": optional_struct_json(stack.follow, GitOpsSourceJson),
+            "Settings": struct_json(source, GitOpsSourceJson),
+            "CommitRole": describe_commit_role(view, replace(stack, follow=source)),
+            "LastBuild": stack.latest_build.number if stack.latest_build else 0,
+            "Files": [file for event in events for file in event.files],
+            "NewOverrideFile": "".join(event.new_override_file for event in events),
+            "Variables": [struct_json(event.variable, ProjectVariableJson) for event in events if event.variable],
+            "MissingEnvFiles": [event.missing_env_file for event in events if event.missing_env_file],
+            "ProjectError": _join_errors(events),
+        }
+
+    async def _read_project_name(
+        self, default: str, source: GitOpsSource, inspection: InspectionRequest | None = None
+    ) -> str:
+        events = await self._read_checkout(default, source, finds_files=False, inspection=inspection)
         for event in events:
             if event.project_name:
                 return event.project_name
         cause = _join_errors(events)
-        raise InvalidArgument(f"cannot read the project's name: {cause}\nCorrect that, or name the stack with -p.")
+        raise InvalidArgument(
+            f"cannot read the project's name: {cause}\nCorrect that, or name the stack with -p.", field="Path"
+        )
 
     async def _read_files(self, stack: str, source: GitOpsSource) -> BuildEvent:
         source = replace(source, timeout=min(source.timeout, FILE_LOOKUP_TIMEOUT))
@@ -67,20 +144,40 @@ class FollowedNameApi(Endpoints):
                 return event
         raise InvalidArgument(_join_errors(events))
 
-    async def _read_checkout(self, name: str, source: GitOpsSource, *, finds_files: bool) -> list[BuildEvent]:
+    async def _read_checkout(
+        self, name: str, source: GitOpsSource, *, finds_files: bool, inspection: InspectionRequest | None = None
+    ) -> list[BuildEvent]:
         view = self._context.view
         known_hosts = "".join(each.known_hosts for each in view.find(Stack, "name", name))
-        stack = Stack(id="", spec=StackSpec(name=name), follow=source, known_hosts=known_hosts)
+        if inspection and inspection.key:
+            source = replace(source, secret="")
+            repository = PollRepositoryRequest(
+                stack=name, follow=source, key=inspection.key.encode(), known_hosts=known_hosts
+            )
+        else:
+            stack = Stack(id="", spec=StackSpec(name=name), follow=source, known_hosts=known_hosts)
+            repository = create_poll_request(view, stack, self._context.vault)
+
         request = DeployCommitRequest(
-            repository=create_poll_request(view, stack, self._context.vault),
+            repository=repository,
             attempt=random_object_id(),
             caller=Caller(name, DEPLOY, (name,) if finds_files else ()),  # only the files depend on the stack
             finds_name=True,
             finds_files=finds_files,
+            finds_variables=inspection is not None,
+            compose_files=inspection.compose_files if inspection else "",
         )
         events: list[BuildEvent] = []
         await self._daemon.deploy_commit(request, events.append)
+        if inspection:
+            _check_checked_out(events)
         return events
+
+
+def _check_checked_out(events: list[BuildEvent]) -> None:
+    if not any(event.source for event in events):
+        field = next((event.error_field for event in events if event.error_field), "URL")
+        raise InvalidArgument(_join_errors(events), field=field)
 
 
 def _join_errors(events: list[BuildEvent]) -> str:

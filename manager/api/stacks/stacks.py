@@ -57,6 +57,7 @@ from manager.stacks.deploys.rollback import (
 from manager.stacks.deploys.side_effects import with_side_effects
 from manager.stacks.deploys.stale_deploy import identify_revision
 from manager.stacks.gitops.builds import describe_sync_failure
+from manager.stacks.gitops.commit_role import describe_commit_role
 from manager.stacks.gitops.gitops import (
     disable_gitops_sync,
     enable_gitops_sync,
@@ -64,6 +65,7 @@ from manager.stacks.gitops.gitops import (
     validate_gitops_settings,
     with_following_note,
 )
+from manager.stacks.gitops.settings_update import FollowUpdate, check_settings_unchanged
 from manager.stacks.history.history import build_stack_history, deploys_json
 from manager.stacks.history.serving import describe_serving
 from manager.stacks.paths.project_paths import describe_deployed_paths
@@ -114,6 +116,7 @@ class StacksApi(Endpoints):
             web.post(f"{PATH}/{{name}}/variables/apply", self.apply_variables),
             web.post(f"{PATH}/{{name}}/run", self.run_one_off),
             web.post(f"{PATH}/{{name}}/follow", self.enable_gitops),
+            web.post(f"{PATH}/{{name}}/follow/update", self.update_gitops),
             web.delete(f"{PATH}/{{name}}/follow", self.disable_gitops),
         ]
 
@@ -158,7 +161,7 @@ class StacksApi(Endpoints):
             "History": deploys_json(stack, revisions) if stack else [],
             "Serving": serving,
             **origins,
-            **_gitops_json(stack),
+            **_gitops_json(view, stack),
         }
         return http.json_response(detail)
 
@@ -289,6 +292,20 @@ class StacksApi(Endpoints):
 
         return await self._commit_and_respond(build)
 
+    async def update_gitops(self, request: web.Request) -> web.Response:
+        """Enable GitOps sync with only the settings that change, provided that the stack still has the expected ones."""
+        name = check_stack_name(request.match_info["name"])
+        update = await http.read_json(request, FollowUpdate)
+        is_dry_run = http.query_bool(request, "dry-run")
+
+        def build(view: StoreView) -> tuple[Sequence[Change], None]:
+            check_settings_unchanged(view, name, update.expected)
+            source = update.settings.apply_to(update.expected)
+            changes = enable_gitops_sync(view, name, source, self._context.vault)
+            return () if is_dry_run else changes, None
+
+        return await self._commit_and_respond(build)
+
     async def disable_gitops(self, request: web.Request) -> web.Response:
         """Disable GitOps sync and leave the stack running."""
         name = request.match_info["name"]
@@ -392,12 +409,13 @@ def _stack_json(stack: Stack | None, name: str, services: int) -> StackJson:
     }
 
 
-def _gitops_json(stack: Stack | None) -> GitOpsStateJson:
+def _gitops_json(view: StoreView, stack: Stack | None) -> GitOpsStateJson:
     if stack is None or stack.follow is None:
         return {}
     return {
         "Follow": struct_json(stack.follow, GitOpsSourceJson),
         "Commit": stack.commit,
+        "CommitRole": describe_commit_role(view, stack),
         "IsNewFollow": stack.is_new_follow,
         "Trouble": describe_sync_failure(stack),
     }

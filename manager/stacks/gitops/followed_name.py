@@ -52,8 +52,8 @@ def _check_project_name(view: StoreView, default: str, source: GitOpsSource, nam
     """Raise Conflict if following as `name` could start a second copy of the application, or replace another one."""
     if name == default:
         return
-    if not _exists(view, name):
-        if _exists(view, default):
+    if not has_stack(view, name):
+        if has_stack(view, default):
             raise Conflict(f"the project is named {name}, but stack {default} exists: pass -p {default} or -p {name}")
         if _has_data(view, default) and not _has_data(view, name):
             raise Conflict(
@@ -69,7 +69,7 @@ def _check_project_name(view: StoreView, default: str, source: GitOpsSource, nam
         raise Conflict(f"stack {name} exists, and may be another project: pass -p {name} to update it, or another name")
 
 
-def _exists(view: StoreView, name: str) -> bool:
+def has_stack(view: StoreView, name: str) -> bool:
     return bool(view.find(Stack, "name", name) or view.find(Service, "stack", name))
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, Caller, current_caller
 from common.compose.images import KEEP_OFFICIAL
-from common.errors import Conflict, InvalidArgument, NotFound
+from common.errors import Conflict, InvalidArgument, NotFound, errors_of_field
 from common.fs.gitsource import normalize_git_url
 from common.ids import random_object_id
 from common.masking import mask_credentials
@@ -47,14 +47,17 @@ _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
 def validate_gitops_settings(source: GitOpsSource) -> GitOpsSource:
     """Validate and normalize GitOps settings. Raises InvalidArgument."""
     if not source.branch.isprintable() or _INVALID_BRANCH_CHARS & {*source.branch}:
-        raise InvalidArgument(f"invalid branch {source.branch!r}: specify a branch name, such as main")
+        raise InvalidArgument(f"invalid branch {source.branch!r}: specify a branch name, such as main", field="Branch")
     if not source.path.strip("/") or "\0" in source.path:
-        raise InvalidArgument(f"invalid path {source.path!r}: specify the path of the compose file in the repository")
+        raise InvalidArgument(
+            f"invalid path {source.path!r}: specify the path of the compose file in the repository", field="Path"
+        )
     if source.every < SECOND:
         raise InvalidArgument("the polling interval must be at least 1s")
     if source.timeout < SECOND:
         raise InvalidArgument("the build timeout must be at least 1s")
-    return replace(source, url=normalize_git_url(source.url))
+    with errors_of_field("URL"):
+        return replace(source, url=normalize_git_url(source.url))
 
 
 def enable_gitops_sync(
@@ -70,16 +73,10 @@ def enable_gitops_sync(
     A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
     It also keeps the SSH host keys, each of which is recorded with its host.
     """
-    _check_not_preview(view, name)
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     previous = stack.follow or GitOpsSource()
     source = replace(source, branch=source.branch or previous.branch, user=source.user or previous.user)
-    if source.secret:
-        git_repository_secret(view, source)
-    if source.user or source.timeout != GitOpsSource().timeout:
-        check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
-    if source.user:
-        _require_deploy_user(view, name, source)
+    check_can_follow(view, name, source)
 
     stack = cancel_build(stack, "the repository settings changed", view.now)
     stack = replace(stack, sync_requests=stack.sync_requests + 1)
@@ -93,6 +90,19 @@ def enable_gitops_sync(
     # Deploying the commit again would undo `up` or a rollback.
     commit = stack.commit if is_only_polling and not credentials else ""
     return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
+
+
+def check_can_follow(view: StoreView, name: str, source: GitOpsSource) -> None:
+    """Check the stack, the secret and the user. Raises Conflict, NotFound, InvalidArgument."""
+    with errors_of_field("Name"):
+        _check_not_preview(view, name)
+    if source.secret:
+        git_repository_secret(view, source)
+    if source.user or source.timeout != GitOpsSource().timeout:
+        check_managers_support(view, STACK_BUILDS, "--user and --timeout for followed stacks")
+    if source.user:
+        with errors_of_field("User"):
+            _require_deploy_user(view, name, source)
 
 
 def _check_not_preview(view: StoreView, name: str) -> None:

@@ -19,7 +19,7 @@ from common.protocol.checkout_job import CheckoutJob
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest
 from common.text.commits import format_commit
 from worker.api.gitops.sandbox_socket import SandboxSocket
-from worker.api.projects.repository import Checkout, check_out_repository
+from worker.api.projects.repository import Checkout, check_out_repository, poll_repository
 from worker.builder.builder import LocalImageBuilder
 from worker.host import host
 
@@ -41,6 +41,8 @@ class CommitDeploy:
             async with asyncio.timeout(timeout):
                 if self.request.finds_name:
                     self._repository.mkdir()
+                    if self.request.finds_variables:  # unlike a fetch, a poll recognizes a missing branch
+                        await poll_repository(self.request.repository, self._repository)
                     await self._deploy(process, await self._check_out())
                 else:
                     await self._deploy_with_kept_checkout(process)
@@ -48,7 +50,7 @@ class CommitDeploy:
             remedy = "speed it up, or raise `shoal stack follow --timeout`"
             await self._send(BuildEvent(error=f"the build timed out after {timeout:g} seconds: {remedy}"))
         except ShoalError as error:
-            await self._send(BuildEvent(error=error.message))
+            await self._send(BuildEvent(error=error.message, error_field=error.field))
         finally:
             kill_process(process)  # its closed connection cancels a running build
             await process.communicate(b"")
@@ -109,6 +111,8 @@ class CommitDeploy:
             explicit_path=follow.explicit_path,
             finds_name=self.request.finds_name,
             finds_files=self.request.finds_files,
+            finds_variables=self.request.finds_variables,
+            compose_files=self.request.compose_files,
             attempt=self.request.attempt,
             source=msgspec.to_builtins(checkout.source),
             credentials=parse_base64_json_header(self.request.credentials, dict[str, dict[str, str]]),

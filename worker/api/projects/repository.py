@@ -16,9 +16,9 @@ from common.model import GitOpsSource
 from common.model.stack import RevisionSource
 from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
 from common.text.commits import MAX_SUBJECT_LENGTH
+from worker.api.projects.repository_redirects import locate_repository, token_environment
 from worker.builder.gitclone import (
     fetch_git_repository,
-    git_auth_token_env,
     read_head_commit,
     resolve_remote_commit,
     update_git_checkout,
@@ -39,8 +39,12 @@ class Checkout(NamedTuple):
 async def poll_repository(request: PollRepositoryRequest, directory: Path) -> PollRepositoryResponse:
     source = _branch_source(request.follow)
     hosts = _write_known_hosts(request, directory)
-    with _explaining_denied_access(request), _git_environment(source, request.key, hosts) as environment:
-        commit = await resolve_remote_commit(source, directory, environment)
+    with _explaining_denied_access(request):
+        if _uses_token(request):
+            commit = (await locate_repository(source, request.key, directory)).commit
+        else:
+            with _git_environment(source, request.key, hosts) as environment:
+                commit = await resolve_remote_commit(source, directory, environment)
     return PollRepositoryResponse(commit=commit, known_hosts=hosts.read_text())
 
 
@@ -48,9 +52,14 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
     """Check out the latest commit in `directory`, which is empty or holds the result of an earlier call."""
     checkout = directory / "checkout"
     source = _branch_source(request.follow)
+    key = request.key
+    if _uses_token(request):
+        with _explaining_denied_access(request):
+            source, key, _ = await locate_repository(source, key, directory)
+
     with (
         _explaining_denied_access(request),
-        _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment,
+        _git_environment(source, key, _write_known_hosts(request, directory)) as environment,
     ):
         if checkout.exists() and not await update_git_checkout(source, checkout, environment):
             await remove_tree_for_reuse(checkout)
@@ -62,6 +71,10 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
             await remove_tree_for_reuse(scratch)
     commit, subject = await read_head_commit(checkout)
     return Checkout(checkout, RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH]))
+
+
+def _uses_token(request: PollRepositoryRequest) -> bool:
+    return bool(request.key) and request.follow.url.startswith(("http://", "https://"))
 
 
 def _branch_source(follow: GitOpsSource) -> GitSource:
@@ -85,11 +98,16 @@ def _explaining_denied_access(request: PollRepositoryRequest) -> Iterator[None]:
         if secret := request.follow.secret:
             raise InvalidArgument(
                 f"{url} rejected the credentials in secret {secret}, which may have expired: "
-                f"replace them with `shoal secret rm {secret}` and `shoal secret create {secret} FILE`"
+                f"replace them with `shoal secret rm {secret}` and `shoal secret create {secret} FILE`",
+                field="Key",
             ) from None
+        if request.key:
+            message = f"{url} rejected the credentials: check that they are current and can read the repository"
+            raise InvalidArgument(message, field="Key") from None
         raise InvalidArgument(
             f"{url} requires credentials, or does not exist: store a token with `shoal secret create`, "
-            "and name it with `shoal stack follow --secret`"
+            "and name it with `shoal stack follow --secret`",
+            field="Key",
         ) from None
 
 
@@ -97,11 +115,11 @@ def _explaining_denied_access(request: PollRepositoryRequest) -> Iterator[None]:
 def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
     """Yield the environment in which git can authenticate to the source. An SSH key is kept in a memfd, never on disk."""
     if not uses_ssh(source):
-        yield isolated_git_environment() | (git_auth_token_env(source, key) if key else {})
+        yield token_environment(source, key) if key else isolated_git_environment()
         return
     if not key:
         raise InvalidArgument(
-            f"{source.url} requires an SSH key: store one in a cluster secret and specify that secret"
+            f"{source.url} requires an SSH key: store one in a cluster secret and specify that secret", field="Key"
         )
     fd = os.memfd_create("key")
     try:
@@ -118,7 +136,8 @@ def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Map
             raise
         raise InvalidArgument(
             f"the SSH host key of {source.url} has changed: "
-            "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again"
+            "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again "
+            "with all its flags, including any --user, without which commits have the admin role"
         ) from None
     finally:
         os.close(fd)

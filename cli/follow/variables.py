@@ -1,0 +1,70 @@
+"""Lists the variables of a followed repository's project, which can lack required values until they are stored."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from cli.api.errors import CliError
+from cli.compose.find import ProjectLoader
+from common.compose.variables import COMMIT_VARIABLE, LOCAL_ONLY_VARIABLES, MAX_NAME_LENGTH, MAX_VARIABLES
+from common.composefile.dotenv import find_dotenv_references
+from common.composefile.env_files import find_env_files
+from common.composefile.interpolate import VariableReference, describe_variables, referenced_variables
+from common.composefile.load import MergedComposeFiles
+from common.composefile.variable_uses import find_variable_uses
+
+if TYPE_CHECKING:
+    from common.responses.stacks import ProjectVariableJson
+
+_MAX_DEFAULT_LENGTH = 200  # characters
+_UNLISTED_VARIABLES = (COMMIT_VARIABLE, "COMPOSE_FILE", *LOCAL_ONLY_VARIABLES)
+
+
+def read_without_required_values(loader: ProjectLoader) -> MergedComposeFiles:
+    """Return the merged files. Raises CliError."""
+    lenient = loader.for_selection()
+    try:
+        return lenient.read_uninterpolated()
+    except CliError:  # merging needs a value, as for the path of an `include`
+        return lenient.load().compose
+
+
+def list_project_variables(compose: MergedComposeFiles) -> Iterator[ProjectVariableJson]:
+    """Yield the variables by name. Values from the cluster or an env file are left out, because they can be secret."""
+    # A setting that a later file replaces is still interpolated, so the merged files are not enough.
+    documents = [document.content for document in compose.reader.read_documents(*sorted(compose.files))]
+    references = {each.name: each for each in describe_variables([documents, compose.uninterpolated.sections])}
+
+    layers = compose.variables.layers
+    names = {*references}
+    for use in find_variable_uses(compose):
+        names.update(use.names)
+    for path in compose.variables.files:
+        names.update(find_dotenv_references(compose.reader.read_text(path)))
+    if _passes_dotenv_to_service(compose):
+        names.update(layers.dotenv)
+
+    storable = [name for name in sorted(names) if name not in _UNLISTED_VARIABLES and len(name) <= MAX_NAME_LENGTH]
+    for name in storable[:MAX_VARIABLES]:
+        reference = references.get(name, VariableReference(name))
+        has_value = name in layers.stored or compose.env.get(name)
+        yield {
+            "Name": name,
+            "Required": reference.is_required,
+            "Default": reference.default[:_MAX_DEFAULT_LENGTH],
+            "Source": layers.source_of(name) if has_value else "",
+        }
+
+
+def list_missing_env_files(compose: MergedComposeFiles) -> list[str]:
+    """Return the required env files that neither the checkout nor the cluster has."""
+    files = (file for service in compose["services"] for file in find_env_files(service, compose))
+    missing = {file.name for file in files if file.is_read and not os.path.exists(file.path)}
+    return sorted(name for name in missing if not referenced_variables(name))
+
+
+def _passes_dotenv_to_service(compose: MergedComposeFiles) -> bool:
+    files = (file for service in compose["services"] for file in find_env_files(service, compose))
+    return any(file.path in compose.variables.files for file in files)

@@ -1,0 +1,30 @@
+/** The commands that do the same as the forms. They read tokens and values from files, and so contain no secret. */
+import type { FollowSettings } from "../stacks/history";
+import { shellCommand } from "../ui/shell";
+
+const MAX_PREFIX_LENGTH = 48; // a secret's name has at most 64 characters
+
+export const isSshUrl = (url: string): boolean => /^(ssh:\/\/|[^/:]+@[^/]+:)/.test(url.trim());
+
+export function chooseSecretName(stack: string, taken: readonly string[]): string {
+  const first = `${stack.slice(0, MAX_PREFIX_LENGTH)}-git-token`;
+  let name = first;
+  for (let number = 2; taken.includes(name); number++) name = `${first}-${number}`;
+  return name;
+}
+
+export function followCommands(stack: string, { URL, Branch, Path, User, Secret }: FollowSettings): string[] {
+  const flags = Object.entries({ "--branch": Branch, "--path": Path, "--user": User, "--secret": Secret });
+  const words = flags.flatMap(([flag, value]) => (value ? [flag, value] : []));
+  const follow = shellCommand(["shoal", "stack", "follow", "-p", stack, ...words, URL]);
+  if (!Secret) return [follow];
+  return [shellCommand(["shoal", "secret", "create", Secret, isSshUrl(URL) ? "deploy-key" : "token.txt"]), follow];
+}
+
+export function variableCommands(stack: string, values: Record<string, string>): string[] {
+  const set = ["shoal", "env", "set", "-p", stack];
+  return Object.entries(values).map(([name, value]) => {
+    if (name === "COMPOSE_FILE") return shellCommand([...set, `${name}=${value}`]);
+    return `${shellCommand([...set, name])} < ${shellCommand([`${name.replace(".env:", "")}.txt`])}`;
+  });
+}

@@ -1,0 +1,95 @@
+import type { FollowSettings } from "../stacks/history";
+import { TextField } from "../ui/field";
+import { FieldError, Form } from "../ui/form";
+import { isSshUrl } from "./commands";
+import { KeyField } from "./key-field";
+import { type Project, findFreeSecretName, inspectRepository } from "./requests";
+
+export const EMPTY_DRAFT = {
+  URL: "",
+  token: "",
+  sshKey: "",
+  Branch: "",
+  Path: "",
+  ComposeFiles: "",
+  Name: "",
+  User: "",
+};
+
+type Draft = typeof EMPTY_DRAFT;
+
+/** The settings with which the repository was read, and its project. */
+export interface InspectedRepository {
+  settings: FollowSettings;
+  key: string;
+  composeFiles: string;
+  project: Project;
+}
+
+/** The two are kept apart, so that editing the URL never sends a private key as a token. */
+const keyFieldOf = (draft: Draft): keyof Draft => (isSshUrl(draft.URL) ? "sshKey" : "token");
+
+async function inspectDraft(draft: Draft): Promise<InspectedRepository> {
+  const settings = {
+    URL: draft.URL.trim(),
+    Branch: draft.Branch.trim(),
+    Path: draft.Path.trim(),
+    User: draft.User.trim(),
+  };
+  const key = draft[keyFieldOf(draft)].trim();
+  const composeFiles = draft.ComposeFiles.trim();
+
+  const project = await inspectRepository(draft.Name.trim(), {
+    Settings: settings,
+    Key: key,
+    ComposeFiles: composeFiles,
+  });
+  if (!project.Files.length) {
+    const field = project.ProjectError.includes("COMPOSE_FILE") ? "ComposeFiles" : "Path";
+    throw new FieldError(field, project.ProjectError);
+  }
+
+  const Secret = key && (await findFreeSecretName(project.Name, project.Current));
+  return { settings: { ...settings, Secret }, key, composeFiles, project };
+}
+
+interface Props {
+  draft: Draft;
+  onChange: (changes: Partial<Draft>) => void;
+  onInspected: (repository: InspectedRepository) => void;
+}
+
+export function RepositoryForm({ draft, onChange, onInspected }: Props) {
+  const bind = (name: keyof Draft) => ({
+    name,
+    value: draft[name],
+    onInput: (value: string) => onChange({ [name]: value }),
+  });
+  return (
+    <Form action="Continue" canSubmit={Boolean(draft.URL.trim())} submit={() => inspectDraft(draft).then(onInspected)}>
+      <p>
+        The cluster builds and deploys each new commit of a branch. Only the URL is required, and this step stores
+        nothing.
+      </p>
+      <TextField {...bind("URL")} label="Repository URL" placeholder="https://git.example.com/shop.git" />
+      <KeyField {...bind(keyFieldOf(draft))} url={draft.URL} />
+      <div class="connect-columns">
+        <TextField {...bind("Branch")} label="Branch" hint="Default: the repository's default branch." />
+        <TextField {...bind("Path")} label="Path" hint="A directory or compose file. Default: the root." />
+      </div>
+      <TextField
+        {...bind("ComposeFiles")}
+        label="Compose files"
+        hint="To deploy several files, list them as in compose.yaml:compose.production.yaml."
+      />
+      <div class="connect-columns">
+        <TextField {...bind("Name")} label="Stack name" hint="Default: the project's name." />
+        <TextField
+          {...bind("User")}
+          label="Deploy user"
+          hint="Limits commits to this user's permissions, instead of the admin role."
+        />
+      </div>
+    </Form>
+  );
+}

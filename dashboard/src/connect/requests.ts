@@ -1,0 +1,92 @@
+/** The requests that connect a repository and edit a followed stack. The managers decide which settings are kept. */
+import { ApiError, getJson, sendJson } from "../api";
+import { canCall } from "../session";
+import { type CommitRole, type FollowSettings, stackPath } from "../stacks/history";
+import { encodeBase64 } from "../ui/base64";
+import { blameField } from "../ui/form";
+import { chooseSecretName } from "./commands";
+
+export interface ProjectVariable {
+  Name: string;
+  Required?: boolean;
+  Default?: string;
+  Source?: string; // "cluster" or ".env" if it has a value there
+}
+
+export interface Project {
+  Name: string;
+  Exists: boolean;
+  Current: FollowSettings | null;
+  Settings: FollowSettings;
+  CommitRole: CommitRole;
+  LastBuild: number;
+  Files: string[];
+  NewOverrideFile: string;
+  Variables: ProjectVariable[];
+  MissingEnvFiles: string[];
+  ProjectError: string;
+}
+
+interface Inspection {
+  Settings: FollowSettings;
+  Expected?: FollowSettings;
+  Key?: string;
+  ComposeFiles?: string;
+}
+
+export const canFollow = (): boolean => canCall("POST /shoal/v1/cluster/stacks/{name}/follow");
+
+async function postToCurrentManager<T>(path: string, body: unknown): Promise<T> {
+  try {
+    return await sendJson<T>("POST", path, body);
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    // Managers of version 0.6.0 ignore `Settings`, and so find no URL.
+    const isOutdated = error.code === "unknown_endpoint" || error.message.startsWith("invalid git URL '':");
+    if (!isOutdated) throw error;
+    throw new ApiError("The cluster runs an older release. Upgrade it, or use shoal stack follow.", error.status);
+  }
+}
+
+/** Fetches the repository, and stores nothing. If `stack` is empty, the managers choose it. */
+export function inspectRepository(stack: string, inspection: Inspection): Promise<Project> {
+  const path = `${stackPath(stack || "unnamed")}/follow/name?variables=1`;
+  return postToCurrentManager(path, { ...inspection, FindsName: !stack });
+}
+
+/** Changes the non-empty `settings`, provided that the stack still has the `expected` ones. */
+export function updateFollow(stack: string, settings: FollowSettings, expected: FollowSettings | null): Promise<void> {
+  return postToCurrentManager(`${stackPath(stack)}/follow/update`, { Settings: settings, Expected: expected });
+}
+
+/** Throws what `updateFollow` would, and changes nothing. */
+export function checkFollowUpdate(
+  stack: string,
+  settings: FollowSettings,
+  expected: FollowSettings | null,
+): Promise<void> {
+  return postToCurrentManager(`${stackPath(stack)}/follow/update?dry-run=1`, {
+    Settings: settings,
+    Expected: expected,
+  });
+}
+
+export async function findFreeSecretName(stack: string, current: FollowSettings | null): Promise<string> {
+  const secrets = await getJson<{ Spec: { Name: string } }[]>("/secrets");
+  // The current secret may be deleted. Its name would leave the settings unchanged, which undoes a rollback.
+  return chooseSecretName(stack, [...secrets.map(({ Spec }) => Spec.Name), current?.Secret ?? ""]);
+}
+
+/** Creates a secret for `use`, and removes it if that is rejected. It is in no stack, so deploy users cannot mount it. */
+export async function withNewSecret(name: string, key: string, use: () => Promise<void>): Promise<void> {
+  const spec = { Name: name, Data: encodeBase64(new TextEncoder().encode(key)) };
+  const { ID } = await blameField("Key", sendJson<{ ID: string }>("POST", "/secrets/create", spec));
+  try {
+    await use();
+  } catch (error) {
+    // After any other failure, the stack may be using the secret.
+    const isRejected = error instanceof ApiError && error.status >= 400 && error.status < 500;
+    if (isRejected) await sendJson("DELETE", `/secrets/${ID}`).catch(() => undefined);
+    throw error;
+  }
+}
