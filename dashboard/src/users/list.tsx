@@ -45,7 +45,7 @@ export function UserList({ users, onConnect, onRemove }: Props) {
     { title: "Stacks", cell: (user) => formatGrants(user, user.Spec.Stacks), minViewport: "half" },
     { title: "Domains", cell: (user) => formatGrants(user, user.Spec.Web), minViewport: "half" },
     { title: "Token expires", cell: ({ TokenUntil }) => TokenUntil?.slice(0, 10) ?? "–", minViewport: "wide" },
-    { title: "Actions", width: "190px", cell: renderActions },
+    { title: "Actions", width: isNarrow.value ? "108px" : "210px", cell: renderActions },
   ];
   return <Table label="Users" rows={users} rowKey={({ ID }) => ID} columns={columns} />;
 }

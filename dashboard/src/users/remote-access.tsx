@@ -3,6 +3,7 @@ import type { Health } from "../health";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
 import { Table } from "../ui/table";
+import { isNarrow } from "../ui/viewport";
 import { EnableRemoteAccessDialog } from "./enable";
 import type { ManagerListener, RemoteAccess } from "./requests";
 import { useRemoteAccess } from "./use-remote-access";
@@ -14,6 +15,11 @@ const STATES: Record<ManagerListener["State"], Pick<Health, "tone" | "label">> =
   failed: { tone: "bad", label: "Not listening" },
   unknown: { tone: "warn", label: "Unknown" },
 };
+
+function listenerHealth({ State, Reason, Host }: ManagerListener): Health {
+  const needsAddress = isNarrow.value && State === "listening"; // a phone has no space for that column
+  return { ...STATES[State], reason: needsAddress ? Host : Reason };
+}
 
 /** Shows the state that each manager reports for its TCP API, which can differ from the cluster's setting. */
 export function RemoteAccessSection() {
@@ -41,8 +47,8 @@ export function RemoteAccessSection() {
           rowKey={({ ID }) => ID}
           columns={[
             { title: "Manager", cell: ({ Name }) => Name },
-            { title: "Address", cell: ({ Host, State }) => (State === "disabled" ? "–" : Host) },
-            { title: "Status", status: ({ State, Reason }) => ({ ...STATES[State], reason: Reason }) },
+            { title: "Address", cell: ({ Host, State }) => (State === "disabled" ? "–" : Host), minViewport: "half" },
+            { title: "Status", status: listenerHealth },
           ]}
         />
       )}
