@@ -150,7 +150,9 @@ def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
     target = _tls_dir(name)
     try:
         os.makedirs(target, mode=0o700, exist_ok=True)
-        paths = {key: os.path.join(target, key if key == "token" else f"{key}.pem") for key in files}
+        paths = {key: os.path.join(target, f"{key}.pem") for key in files}
+        if "token" in files:
+            paths["token"] = os.path.join(target, "token")
         for key, path in paths.items():
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
                 file.write(files[key])
