@@ -1,4 +1,4 @@
-"""Implements `shoal notify`, which manages the receivers of failure and recovery notifications."""
+"""Implements `shoal notify`, which manages the receivers of notifications about failures, recoveries and deploys."""
 
 from __future__ import annotations
 
@@ -39,6 +39,7 @@ _TOPICS = (
     "losses",
     "replication",
     "deploys",
+    "deployed",
 )
 
 
@@ -49,6 +50,7 @@ _TOPICS = (
         "shoal notify add ops https://hooks.example.com/shoal",
         "shoal notify add chat - < slack-webhook.txt",
         "shoal notify add phone https://ntfy.sh/my-topic --only nodes --only quorum",
+        "shoal notify add releases - --only deployed --only deploys < slack-webhook.txt",
         "shoal notify add anna smtp://shoal@mail.example.com --from shoal@example.com --to anna@example.com "
         "--password-file password.txt",
     ],
@@ -61,7 +63,7 @@ _TOPICS = (
     "topics",
     multiple=True,
     type=RenamedChoice(_TOPICS, NOTIFICATION_TOPICS),
-    help="Only notify about this topic; repeatable (default: all topics)",
+    help="Only notify about this topic; repeatable (default: all except deployed, which announces successful deploys)",
 )
 @click.option("-p", "--stack", "stacks", multiple=True, help="Only notify about this stack's services; repeatable")
 @click.option("--after", type=DURATION, help="How long a problem must last before a notification is sent (default 1m)")

@@ -70,6 +70,7 @@ CONNECTION_DRAINS = "connection drains"  # an older node would drop `Task.drains
 PREVIEWS = "previews"  # an older manager cannot read them in the log, and an older node would not delete their data
 STACK_ALIASES = "stack aliases"  # an older node would drop `ServiceEndpoint.stack_aliases`
 IMAGE_WAITS = "image waits"  # an older manager would not ask its nodes to pull an image for a drain
+DEPLOY_ANNOUNCEMENTS = "deploy announcements"  # an older leader would send nothing for the topic `deployed`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -106,5 +107,6 @@ SUPPORTED_FEATURES = [
     STACK_ALIASES,
     SYNC_JOURNALS,
     FORMER_SERVICES,
+    DEPLOY_ANNOUNCEMENTS,
     PREVIEWS,
 ]

@@ -1,4 +1,4 @@
-"""Defines receivers of notifications about failures and recoveries, and their delivery state."""
+"""Defines receivers of notifications about failures, recoveries and deploys, and their delivery state."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import msgspec
 
 from common.model.base import EPOCH, Object, Spec
 from common.model.service import SECOND
+
+DEPLOYED_TOPIC = "deployed"  # it has no alerts, and reaches only the receivers that name it
 
 
 class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
@@ -52,6 +54,9 @@ class Receiver(Object, frozen=True, kw_only=True):
     Its URL and password are encrypted in `sealed` (manager/controllers/notifications/destination.py), and `server` is the displayable
     part. Only the leader writes `alerts` (sent and pending, by key), `error` (the last delivery error), `failing_since` (when
     delivery started failing) and `last_success_at` (of a delivery).
+
+    `announced` has, by stack ID, the last successful revision that was delivered or that precedes the receiver. It is None without
+    DEPLOYED_TOPIC, and after a manager of 0.6.0 has rewritten the receiver.
     """
 
     spec: ReceiverSpec
@@ -61,3 +66,4 @@ class Receiver(Object, frozen=True, kw_only=True):
     error: str = msgspec.field(name="Trouble", default="")
     failing_since: datetime = EPOCH
     last_success_at: datetime = EPOCH
+    announced: dict[str, int] | None = None

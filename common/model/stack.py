@@ -268,6 +268,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     - `attempt`: the ID of the latest attempt. `image_attempts` counts those of the `attempts` that started to build an image.
     - `variables_version`: the version of the stack's stored variables when that attempt started.
     - `revision`: the revision that holds the deployed commit.
+    - `author`: the name of the commit's author. Versions before 0.7.0 do not record it.
     - `log`, `log_size`: see manager/stacks/gitops/build_log.py.
     """
 
@@ -286,6 +287,7 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     retry_at: datetime | None = None
     log: bytes = b""
     log_size: int = 0
+    author: str = ""
 
 
 class StackSpec(Spec, frozen=True, kw_only=True):

@@ -57,6 +57,7 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     """Holds one line of the response to a DeployCommitRequest, with one of its fields. Only the store records a success."""
 
     source: RevisionSource | None = None
+    author: str = ""  # of the commit in `source`
     log: str = ""
     builds_images: bool = False
     keeps_checkout: bool = False  # for the daemon

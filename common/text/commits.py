@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 MAX_SUBJECT_LENGTH = 200  # characters
+MAX_AUTHOR_LENGTH = 100  # characters
 SHORT_COMMIT_LENGTH = 12
 
 

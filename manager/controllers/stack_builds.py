@@ -81,6 +81,7 @@ class _Attempt:
         self._build = build
         self._log = BuildLog(vault, stack.id, build)
         self._source = build.source
+        self._author = build.author
         self._image_attempts = build.image_attempts
         self._error = "the build stopped without a result: see the daemon log of the leader"
         self._wakeup = asyncio.Event()
@@ -129,6 +130,9 @@ class _Attempt:
             ):  # the next poll must not cancel this build for its own commit
                 self._wakeup.set()
             self._source = event.source
+        if event.author:
+            self._author = event.author
+            self._wakeup.set()  # the announcement of a quick deploy needs it before the next periodic save
         if event.builds_images:
             self._image_attempts = self._build.image_attempts + 1
             self._wakeup.set()
@@ -141,7 +145,7 @@ class _Attempt:
         await update_object(self._store, Stack, self._stack.id, edit_stack, leading=True)
 
     def _with_progress(self, stack: Stack, build: StackBuild) -> Stack:
-        build = replace(build, source=self._source, image_attempts=self._image_attempts)
+        build = replace(build, source=self._source, author=self._author, image_attempts=self._image_attempts)
         return with_build(stack, self._log.store_in(build))
 
     def _with_result(self, stack: Stack, build: StackBuild) -> Stack:

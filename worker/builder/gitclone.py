@@ -110,14 +110,15 @@ async def resolve_remote_commit(source: GitSource, directory: Path, environment:
     return commit
 
 
-async def read_head_commit(checkout: Path) -> tuple[str, str]:
-    """Return the hash and the subject of the commit that is checked out. Raises InvalidArgument."""
-    command = ["git", "-C", str(checkout), "log", "-1", "--format=%H %s"]
+async def read_head_commit(checkout: Path) -> tuple[str, str, str]:
+    """Return the hash, the subject and the author's name of the commit that is checked out. Raises InvalidArgument."""
+    command = ["git", "-C", str(checkout), "log", "-1", "--format=%H %s%n%an"]
     failure, output = await _run_git(command, isolated_git_environment())
     if failure:
         raise InvalidArgument(f"failed to read the fetched commit: {failure}")
-    commit, _, subject = output.strip().partition(" ")
-    return commit, subject
+    summary, _, author = output.partition("\n")
+    commit, _, subject = summary.strip().partition(" ")
+    return commit, subject, author.strip()
 
 
 def _split_credentials(source: GitSource) -> tuple[GitSource, str]:

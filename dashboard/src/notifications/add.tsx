@@ -1,8 +1,19 @@
 import { useState } from "preact/hooks";
-import { sendJson } from "../api";
+import { ApiError, sendJson } from "../api";
+import { Checkbox } from "../ui/checkbox";
+import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
-import { Form } from "../ui/form";
-import { RECEIVERS_PATH, TOPICS, type ReceiverRequest, isSmtpUrl, splitList } from "./receivers";
+import { Field, SelectField, TextField } from "../ui/field";
+import { FieldError, Form } from "../ui/form";
+import {
+  RECEIVERS_PATH,
+  TOPICS,
+  type ReceiverRequest,
+  addReceiverCommand,
+  isSmtpUrl,
+  splitList,
+  topicName,
+} from "./receivers";
 
 const FORMATS = [
   ["", "Detect from URL"],
@@ -10,6 +21,40 @@ const FORMATS = [
   ["slack", "Slack, Mattermost, Discord"],
   ["ntfy", "ntfy"],
 ] as const;
+
+async function addReceiver(request: ReceiverRequest): Promise<void> {
+  try {
+    await sendJson("POST", RECEIVERS_PATH, request);
+  } catch (error) {
+    if (error instanceof ApiError && error.message.startsWith("unknown topic")) {
+      throw new FieldError("Topics", `Upgrade the cluster first, because a manager reports an ${error.message}.`);
+    }
+    throw error;
+  }
+}
+
+function TopicsField({ topics, onChange }: { topics: string[]; onChange: (topics: string[]) => void }) {
+  const select = (topic: string, isSelected: boolean): void =>
+    onChange(isSelected ? [...topics, topic] : topics.filter((other) => other !== topic));
+  const hint =
+    "Without a selection, the receiver gets all topics except “deployed”, which announces successful deploys. “deploys” reports failed ones.";
+  return (
+    <Field name="Topics" label="Topics" hint={hint}>
+      {(control) => (
+        <fieldset {...control} class="notifications-topics" aria-label="Topics" tabIndex={-1}>
+          {TOPICS.map((topic) => (
+            <Checkbox
+              key={topic}
+              label={topicName(topic)}
+              checked={topics.includes(topic)}
+              onChange={(isSelected) => select(topic, isSelected)}
+            />
+          ))}
+        </fieldset>
+      )}
+    </Field>
+  );
+}
 
 /** Renders the dialog that adds a receiver. Its address and password are never displayed again. */
 export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
@@ -23,87 +68,42 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
   const [stacks, setStacks] = useState("");
   const isEmail = isSmtpUrl(address);
 
+  const delivery = isEmail ? { From: from.trim(), To: splitList(to), Form: "" } : { From: "", To: [], Form: format };
+  const request: ReceiverRequest = {
+    Name: name.trim(),
+    Address: address.trim(),
+    Password: password,
+    Topics: topics,
+    Stacks: splitList(stacks),
+    ...delivery,
+  };
   const submit = async (): Promise<void> => {
-    const delivery = isEmail ? { From: from.trim(), To: splitList(to), Form: "" } : { From: "", To: [], Form: format };
-    const request: ReceiverRequest = {
-      Name: name.trim(),
-      Address: address.trim(),
-      Password: password,
-      Topics: topics,
-      Stacks: splitList(stacks),
-      ...delivery,
-    };
-    await sendJson("POST", RECEIVERS_PATH, request);
+    await addReceiver(request);
     onClose();
   };
   return (
     <Dialog title="Add a receiver" onClose={onClose}>
       <Form action="Add" canSubmit={Boolean(name.trim() && address.trim())} submit={submit} onCancel={onClose}>
-        <label>
-          Name
-          <input value={name} onInput={(event) => setName(event.currentTarget.value)} />
-        </label>
-        <label>
-          {" "}
-          URL
-          <input
-            value={address}
-            autocomplete="off"
-            placeholder="https://… or smtp://USER@HOST:587"
-            onInput={(event) => setAddress(event.currentTarget.value)}
-          />
-        </label>
+        <TextField name="Name" label="Name" value={name} onInput={setName} />
+        <TextField
+          name="Address"
+          label="URL"
+          placeholder="https://… or smtp://USER@HOST:587"
+          value={address}
+          onInput={setAddress}
+        />
         {isEmail ? (
           <>
-            <label>
-              From
-              <input value={from} placeholder="shoal@…" onInput={(event) => setFrom(event.currentTarget.value)} />
-            </label>
-            <label>
-              To
-              <input value={to} onInput={(event) => setTo(event.currentTarget.value)} />
-            </label>
+            <TextField name="From" label="From" placeholder="shoal@…" value={from} onInput={setFrom} />
+            <TextField name="To" label="To" value={to} onInput={setTo} />
           </>
         ) : (
-          <label>
-            Format
-            <select value={format} onChange={(event) => setFormat(event.currentTarget.value)}>
-              {FORMATS.map(([value, title]) => (
-                <option key={value} value={value}>
-                  {title}
-                </option>
-              ))}
-            </select>
-          </label>
+          <SelectField name="Form" label="Format" options={FORMATS} value={format} onChange={setFormat} />
         )}
-        <label>
-          Password or token (optional)
-          <input
-            type="password"
-            autocomplete="new-password"
-            value={password}
-            onInput={(event) => setPassword(event.currentTarget.value)}
-          />
-        </label>
-        <fieldset class="notifications-topics">
-          <legend>Topics (all if none is selected)</legend>
-          {TOPICS.map((topic) => (
-            <label key={topic} class="inline">
-              <input
-                type="checkbox"
-                checked={topics.includes(topic)}
-                onChange={({ currentTarget: { checked } }) =>
-                  setTopics(checked ? [...topics, topic] : topics.filter((other) => other !== topic))
-                }
-              />
-              {topic}
-            </label>
-          ))}
-        </fieldset>
-        <label>
-          Limit service alerts to these stacks
-          <input value={stacks} placeholder="all" onInput={(event) => setStacks(event.currentTarget.value)} />
-        </label>
+        <TextField secret name="Password" label="Password or token (optional)" value={password} onInput={setPassword} />
+        <TopicsField topics={topics} onChange={setTopics} />
+        <TextField name="Stacks" label="Limit to these stacks" placeholder="all" value={stacks} onInput={setStacks} />
+        <EquivalentCommand lines={[addReceiverCommand(request)]} />
       </Form>
     </Dialog>
   );

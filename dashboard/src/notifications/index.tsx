@@ -11,11 +11,11 @@ import { runWithToast } from "../ui/toast";
 import { isNarrow } from "../ui/viewport";
 import { AddReceiverDialog } from "./add";
 import "./notifications.css";
-import { RECEIVERS_PATH, type Receiver, deliveryHealth } from "./receivers";
+import { RECEIVERS_PATH, type Receiver, deliveryHealth, topicName } from "./receivers";
 
 const receiverPath = ({ Spec }: Receiver): string => `${RECEIVERS_PATH}/${encodeURIComponent(Spec.Name)}`;
 
-/** Lists the receivers of failure and recovery notifications with their delivery status. Admins only. */
+/** Lists the receivers of notifications with their delivery status. Admins only. */
 export default function Notifications() {
   const [receivers, error, reload] = useFetch<Receiver[]>(RECEIVERS_PATH);
   const [adding, setAdding] = useState(false);
@@ -52,7 +52,7 @@ export default function Notifications() {
         <Loading />
       ) : !receivers.length ? (
         <EmptyState title="No notification receivers">
-          Add a webhook, chat or email receiver to be notified of failures and recoveries.
+          Add a webhook, chat or email receiver to be notified of failures, recoveries and deploys.
         </EmptyState>
       ) : (
         <>
@@ -65,7 +65,7 @@ export default function Notifications() {
               { title: "Server", sortKey: ({ Server }) => Server, cell: ({ Server }) => Server, minViewport: "wide" },
               {
                 title: "Topics",
-                cell: ({ Spec }) => [...Spec.Topics, ...Spec.Stacks].join(", ") || "all",
+                cell: ({ Spec }) => [...Spec.Topics.map(topicName), ...Spec.Stacks].join(", ") || "all alerts",
                 minViewport: "wide",
               },
               { title: "Delivery", status: deliveryHealth },

@@ -1,8 +1,26 @@
 /** API types and pure helpers for notification receivers. */
 import type { Health } from "../health";
+import { shellCommand } from "../ui/shell";
 
 export const RECEIVERS_PATH = "/shoal/v1/cluster/receivers";
-export const TOPICS = ["services", "nodes", "quorum", "certificates", "disk", "web"] as const;
+export const TOPICS = [
+  "services",
+  "nodes",
+  "quorum",
+  "certificates",
+  "disk",
+  "web",
+  "backups",
+  "updates",
+  "accounts",
+  "losses",
+  "replication",
+  "deploys",
+  "deployed",
+] as const;
+
+/** Returns the name that the command line has for a topic of the API. */
+export const topicName = (topic: string): string => (topic === "accounts" ? "credentials" : topic);
 
 export interface Alert {
   Topic: string;
@@ -34,6 +52,18 @@ export const isSmtpUrl = (address: string): boolean => /^smtps?:/i.test(address.
 
 /** Splits text at commas and whitespace. */
 export const splitList = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
+
+/** Returns the command for a request. It reads the URL and the password from files, because both are secrets. */
+export function addReceiverCommand(request: ReceiverRequest): string {
+  const words = ["shoal", "notify", "add", request.Name || "NAME", "-"];
+  if (request.Form) words.push("--as", request.Form);
+  if (request.From) words.push("--from", request.From);
+  for (const mailbox of request.To) words.push("--to", mailbox);
+  for (const topic of request.Topics) words.push("--only", topicName(topic));
+  for (const stack of request.Stacks) words.push("--stack", stack);
+  if (request.Password) words.push("--password-file", "password.txt");
+  return `${shellCommand(words)} < url.txt`;
+}
 
 export function deliveryHealth({ Trouble }: Receiver): Health {
   return Trouble ? { tone: "bad", label: "failing", reason: Trouble } : { tone: "good", label: "healthy", reason: "" };

@@ -88,7 +88,11 @@ def debounce_alerts(
 def _is_subscribed(spec: ReceiverSpec, alert: Alert, policy: StackPolicy) -> bool:
     if spec.topics and alert.topic not in spec.topics:
         return False
-    if alert.stack in spec.stacks:
+    return is_subscribed_to_stack(spec, alert.stack, policy)
+
+
+def is_subscribed_to_stack(spec: ReceiverSpec, stack: str, policy: StackPolicy) -> bool:
+    if stack in spec.stacks:
         return True
     if policy.notifies_by_default:
         return not spec.stacks
@@ -124,7 +128,11 @@ def mark_alerts_delivered(receiver: Receiver, delivered: Mapping[str, Alert]) ->
             del stored[key]
         elif current is not None and current.level == alert.level:
             stored[key] = replace(current, notified=True)
-    return replace(receiver, alerts=stored, error="", failing_since=EPOCH)
+    return clear_delivery_error(replace(receiver, alerts=stored))
+
+
+def clear_delivery_error(receiver: Receiver) -> Receiver:
+    return replace(receiver, error="", failing_since=EPOCH)
 
 
 def mark_delivery_failed(receiver: Receiver, error: str, at: datetime) -> Receiver:

@@ -71,12 +71,16 @@ def validate_destination(target: NotificationDestination, format_name: str) -> t
     Raises InvalidArgument. The message never includes the address.
     """
     if max(len(target.address), len(target.password)) > MAX_FIELD_LENGTH:
-        raise InvalidArgument(f"the address and the password are limited to {MAX_FIELD_LENGTH} characters each")
+        raise InvalidArgument(
+            f"the address and the password are limited to {MAX_FIELD_LENGTH} characters each",
+            field="Address" if len(target.address) > MAX_FIELD_LENGTH else "Password",
+        )
     url = _parse_address(target.address)
     resolved = format_name or detect_notification_format(url)
     if resolved not in NOTIFICATION_FORMATS:
         raise InvalidArgument(
-            f"invalid notification format {resolved!r}: use {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}"
+            f"invalid notification format {resolved!r}: use {', '.join(NOTIFICATION_FORMATS[:-1])} or {NOTIFICATION_FORMATS[-1]}",
+            field="Form",
         )
     if (resolved == MAIL) != url.scheme.startswith("smtp"):
         raise InvalidArgument(
@@ -107,12 +111,18 @@ def _parse_address(address: str) -> URL:
 
 def _check_mail(target: NotificationDestination) -> None:
     if not target.sender or not target.to:
-        raise InvalidArgument("email requires a sender and at least one recipient: pass --from and --to")
+        raise InvalidArgument(
+            "email requires a sender and at least one recipient: pass --from and --to",
+            field="To" if target.sender else "From",
+        )
     if len(target.to) > MAX_RECIPIENTS:
-        raise InvalidArgument(f"too many recipients (maximum {MAX_RECIPIENTS}): use a mailing list")
+        raise InvalidArgument(f"too many recipients (maximum {MAX_RECIPIENTS}): use a mailing list", field="To")
     for mailbox in (target.sender, *target.to):
         if not _MAILBOX_PATTERN.fullmatch(mailbox) or _MAILBOX_SPECIAL_CHARS.search(mailbox):
-            raise InvalidArgument(f"invalid email address {mailbox[:100]!r}: expected NAME@DOMAIN")
+            raise InvalidArgument(
+                f"invalid email address {mailbox[:100]!r}: expected NAME@DOMAIN",
+                field="From" if mailbox == target.sender else "To",
+            )
 
 
 def _is_discord(url: URL) -> bool:

@@ -12,12 +12,15 @@ from msgspec.structs import replace
 from common.api import http
 from common.api.response_values import struct_json
 from common.compose.names import check_stack_name
-from common.errors import Conflict, InvalidArgument
+from common.errors import Conflict, InvalidArgument, errors_of_field
 from common.ids import random_object_id
 from common.model import SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
+from common.model.feature_gates import DEPLOY_ANNOUNCEMENTS
+from common.model.receiver import DEPLOYED_TOPIC
 from common.responses.notifications import AlertJson, ReceiverJson, ReceiverTestJson
 from manager.api.base import Endpoints
+from manager.controllers.notifications.announcements import skip_past_deploys
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.destination import NotificationDestination, display_address, validate_destination
 from manager.controllers.notifications.formatting import build_test_notification
@@ -25,10 +28,12 @@ from manager.controllers.notifications.notifier import notification_origin, unse
 from manager.findings.finding import TOPICS
 from manager.state.lookup import require_object
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
+from manager.validation.version_skew import check_managers_support
 
 PATH = "/shoal/v1/cluster/receivers"
 MAX_RECEIVERS = 50
 MAX_ALERT_DELAY = 24 * 3600 * SECOND
+_RECEIVER_TOPICS = (*TOPICS, DEPLOYED_TOPIC)
 _RECEIVER_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 
@@ -68,7 +73,8 @@ class AlertReceiversApi(Endpoints):
     async def create(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, CreateAlertReceiverRequest)
         target = NotificationDestination(address=body.address, password=body.password, sender=body.sender, to=body.to)
-        target, form = validate_destination(target, body.form)
+        with errors_of_field("Address"):
+            target, form = validate_destination(target, body.form)
         spec = _validate_spec(
             ReceiverSpec(name=body.name, form=form, topics=body.topics, stacks=body.stacks, after=body.after)
         )
@@ -79,10 +85,13 @@ class AlertReceiversApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             if view.find(Receiver, "name", spec.name):
                 text = f"name conflicts with an existing object: receiver {spec.name} already exists"
-                raise Conflict(text, ("receiver", spec.name))
+                raise Conflict(text, ("receiver", spec.name), field="Name")
             if view.count(Receiver) >= MAX_RECEIVERS:
                 raise Conflict(f"the limit of {MAX_RECEIVERS} receivers has been reached: remove one first")
-            return [PutObject(receiver)], None
+            if DEPLOYED_TOPIC in spec.topics:
+                with errors_of_field("Topics"):
+                    check_managers_support(view, DEPLOY_ANNOUNCEMENTS, f"the topic {DEPLOYED_TOPIC}")
+            return [PutObject(skip_past_deploys(view, receiver))], None
 
         await self._context.transact(build)
         return http.json_response({"ID": id}, 201)
@@ -109,17 +118,21 @@ def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
     """Validate and normalize a receiver spec. Raises InvalidArgument."""
     if not _RECEIVER_NAME_PATTERN.fullmatch(spec.name):
         raise InvalidArgument(
-            f"invalid receiver name {spec.name[:100]!r}: use up to 63 letters, digits and _.-, starting with a letter or digit"
+            f"invalid receiver name {spec.name[:100]!r}: use up to 63 letters, digits and _.-, starting with a letter or digit",
+            field="Name",
         )
-    if unknown := sorted({*spec.topics} - {*TOPICS}):
-        raise InvalidArgument(f"unknown topic {unknown[0][:100]!r}: valid topics are {', '.join(TOPICS)}")
+    if unknown := sorted({*spec.topics} - {*_RECEIVER_TOPICS}):
+        raise InvalidArgument(
+            f"unknown topic {unknown[0][:100]!r}: valid topics are {', '.join(_RECEIVER_TOPICS)}", field="Topics"
+        )
     if not 0 <= spec.after <= MAX_ALERT_DELAY:
-        raise InvalidArgument("the alert delay must be between 0 and 24 hours")
-    stacks = sorted({check_stack_name(name) for name in spec.stacks})
+        raise InvalidArgument("the alert delay must be between 0 and 24 hours", field="After")
+    with errors_of_field("Stacks"):
+        stacks = sorted({check_stack_name(name) for name in spec.stacks})
     return replace(spec, topics=sorted({*spec.topics}), stacks=stacks)
 
 
 def _receiver_json(receiver: Receiver) -> ReceiverJson:
-    fields = struct_json(replace(receiver, sealed=b"", alerts={}), ReceiverJson)
+    fields = struct_json(replace(receiver, sealed=b"", alerts={}, announced=None), ReceiverJson)
     alerts = [struct_json(alert, AlertJson) for alert in receiver.alerts.values() if not alert.resolution]
     return {**fields, "Server": receiver.server, "Trouble": receiver.error, "Faults": alerts}

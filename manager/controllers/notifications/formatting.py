@@ -1,6 +1,6 @@
 """Builds notifications and formats them for each kind of receiver. All functions are pure.
 
-Names and error messages are user-controlled, so they are kept inert: escaped in JSON, limited to one line in email headers, and
+Names, commits and error messages are user-controlled, so they are kept inert: escaped in JSON, limited to one line in email headers, and
 wrapped in a code block in chats, where markup and mentions have no effect.
 """
 
@@ -19,9 +19,11 @@ from yarl import URL
 from common.masking import sanitize_line
 from common.model import Alert
 from common.model.base import Spec
+from common.text.commits import format_commit
 from manager.controllers.notifications.destination import NTFY, SLACK, NotificationDestination
 
 MAX_LISTED_ALERTS = 5
+_MAX_LISTED_ADDRESSES = 5
 _MAX_CHAT_LENGTH = 1900  # characters; Discord allows 2,000
 _MAX_TITLE_LENGTH = 200  # characters
 # these could close the code block or form a Slack mention
@@ -32,7 +34,8 @@ _EMAIL_POLICY = SMTP.clone(cte_type="7bit")
 class Notification(Spec, omit_defaults=False, frozen=True, kw_only=True):
     """A notification, which is also the webhook payload.
 
-    `type` is "fault", "healed" (no new alerts) or "test". A resent notification has the same `id`. `node` is the sending manager.
+    `type` is "fault", "healed" (no new alerts), "deployed" or "test". A resent notification has the same `id`. `node` is the
+    sending manager.
     """
 
     id: str
@@ -44,6 +47,46 @@ class Notification(Spec, omit_defaults=False, frozen=True, kw_only=True):
     text: str
     faults: Sequence[Alert] = ()
     healed: Sequence[Alert] = ()
+
+
+class DeployAnnouncement(Spec, omit_defaults=False, frozen=True, kw_only=True):
+    """Describes a successful deploy. `author` is that of a followed repository's commit, or else the user who deployed."""
+
+    stack: str
+    revision: int
+    commit: str = ""
+    subject: str = ""
+    uncommitted: bool = False
+    author: str = ""
+    note: str = ""
+    addresses: Sequence[str] = ()
+
+
+class DeployNotification(Notification, frozen=True, kw_only=True):
+    deploy: DeployAnnouncement
+
+
+def build_deploy_notification(
+    receiver_id: str, stack_id: str, deploy: DeployAnnouncement, cluster: str, node: str, at: datetime
+) -> DeployNotification:
+    headline = f"stack {deploy.stack}: deployed revision {deploy.revision}"
+    details = [
+        ("note", deploy.note),
+        ("commit", format_commit(deploy.commit, deploy.subject, uncommitted=deploy.uncommitted)),
+        ("author", deploy.author),
+        *(("address", address) for address in deploy.addresses[:_MAX_LISTED_ADDRESSES]),
+    ]
+    lines = [f"  {label}: {_single_line(text)}" for label, text in details if text]
+    return DeployNotification(
+        id=_notification_id(receiver_id, stack_id, deploy.revision),
+        type="deployed",
+        cluster=cluster,
+        node=node,
+        time=at,
+        title=_single_line(f"Shoal: {headline}", _MAX_TITLE_LENGTH),
+        text="\n".join([headline, *lines]),
+        deploy=deploy,
+    )
 
 
 def build_test_notification(receiver: str, cluster: str, node: str, at: datetime) -> Notification:

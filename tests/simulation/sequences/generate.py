@@ -157,11 +157,13 @@ class _Generator:
         self._imports = is_virtual and seed % 11 in (1, 6)
         self._upgrades = is_virtual and seed % 11 in (2, 9)
         self._uses_editor = is_virtual and seed % 13 in (8, 11)
+        self._uploads = is_virtual and seed % 31 >= 22
         self._watches = is_virtual and seed % 13 in (4, 9)
         self._overlaps = is_virtual and (self._builds or seed % 23 < 6)
         self._previews = PreviewGenerator(seed) if is_virtual and has_previews(seed) else None
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
+        self._upload_random = Random(f"upload {seed}")  # separate, so that uploads leave the other steps as they are
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
 
     def generate(self, length: int) -> list[str]:
@@ -189,6 +191,8 @@ class _Generator:
         else:
             steps.append("up")
         self._extend(steps, weights, length - 2, self._previews)
+        if self._uploads:
+            self._insert_uploads(steps)
         if self._builds:
             command = self._choose("run", "publish", "create", "no-build", "up")
             steps.append(self._choose(f"foreign-build {command}", f"staging-build {command}", "abandoned-build"))
@@ -201,6 +205,14 @@ class _Generator:
         if self._previews:
             steps.append("preview-expire")
         return [*steps, "heal", "down"]
+
+    def _insert_uploads(self, steps: list[str]) -> None:
+        random = self._upload_random
+        first = steps.index("upgrade" if self._upgrades else "up") + 1
+        for _ in range(2):
+            mode = random.choice(("save", "apply", "apply", "invalid"))
+            encoding = random.choice(("utf-8", "utf-8-sig", "utf-16"))
+            steps.insert(random.randint(first, len(steps)), f"upload-env {mode} {encoding} {random.randrange(1000)}")
 
     def _list_omitted_actions(self) -> list[str]:
         """An import pins a read-only host path like node-local data, so a sequence with one either imports or moves."""

@@ -22,6 +22,7 @@ from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
+from tests.simulation.sequences.upload_steps import UploadSteps
 from tests.simulation.sequences.user import StackUser
 from tests.simulation.sequences.virtual import VirtualCluster, virtual_cluster
 from tests.simulation.sequences.watch_steps import WatchSteps
@@ -36,6 +37,7 @@ STEP_GROUPS = (
     OverlapSteps,
     ReferenceSteps,
     RotationSteps,
+    UploadSteps,
     WatchSteps,
 )
 MAX_OUTAGE = 30  # seconds for a stop-first update, including a move of its volume

@@ -83,6 +83,7 @@ SEQUENCES = {
     "reboots of the only manager": "up; shutdown-manager 0 30; shutdown-manager 1 30; shutdown-manager 2 30",
     "shutdown during a drain's handover": "up; drain 2; wait 0.5; shutdown 1 1",
     "rotations through a reference": "rotate-reference apply 1; rotate-reference up 2; rotate-reference down 3",
+    "uploaded env files": "upload-env save utf-8 1; upload-env invalid utf-8 2; upload-env apply utf-16 3; rollback",
     "first commit after a value from the shell": "follow-shell-value 1; push",
     "variable after direct changes": "up; scale 3; service-update web env; variable apply 1; rollback; rollback-to 0",
     "variable after a new path was rolled back": "edit migrate none; up; edit uploads path; edit fault db-crash; up; variable apply 1",

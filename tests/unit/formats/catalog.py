@@ -503,6 +503,7 @@ API: dict[str, Any] = {
     "registry usage response": common.protocol.registry_api.RegistryUsage,
     "notification receiver request": manager.controllers.notifications.endpoints.CreateAlertReceiverRequest,
     "notification webhook body": manager.controllers.notifications.formatting.Notification,
+    "deploy webhook body": manager.controllers.notifications.formatting.DeployNotification,
     "dashboard ticket request": cli.dashboard.server.DashboardLoginRequest,
     "editable revision": common.protocol.editable_revision.EditableRevision,
     "dashboard compose file request": worker.api.dashboard.ComposeTextRequest,

@@ -75,7 +75,7 @@ class CommitDeploy:
         async with self.builder.guard_resources():
             checkout = await check_out_repository(self.request.repository, self._repository)
         commit = format_commit(checkout.source.commit, checkout.source.subject)
-        await self._send(BuildEvent(source=checkout.source))
+        await self._send(BuildEvent(source=checkout.source, author=checkout.author))
         await self._send(BuildEvent(log=f"Checked out {commit} on {host.hostname()}\n"))
         return checkout
 

@@ -15,7 +15,7 @@ from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
 from common.model import GitOpsSource
 from common.model.stack import RevisionSource
 from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
-from common.text.commits import MAX_SUBJECT_LENGTH
+from common.text.commits import MAX_AUTHOR_LENGTH, MAX_SUBJECT_LENGTH
 from worker.api.projects.repository_redirects import locate_repository, token_environment
 from worker.builder.gitclone import (
     fetch_git_repository,
@@ -34,6 +34,7 @@ _ACCESS_DENIED = re.compile(
 class Checkout(NamedTuple):
     directory: Path
     source: RevisionSource
+    author: str
 
 
 async def poll_repository(request: PollRepositoryRequest, directory: Path) -> PollRepositoryResponse:
@@ -69,8 +70,9 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
             fetched = await fetch_git_repository(source, scratch, environment)
             fetched.rename(checkout)
             await remove_tree_for_reuse(scratch)
-    commit, subject = await read_head_commit(checkout)
-    return Checkout(checkout, RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH]))
+    commit, subject, author = await read_head_commit(checkout)
+    head = RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH])
+    return Checkout(checkout, head, author[:MAX_AUTHOR_LENGTH])
 
 
 def _uses_token(request: PollRepositoryRequest) -> bool:

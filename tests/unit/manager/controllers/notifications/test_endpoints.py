@@ -55,3 +55,11 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
     for number in range(1, MAX_RECEIVERS):
         await api.post(PATH, HOOK | {"Name": f"n{number}"})
     assert (await api.expect_error("POST", PATH, HOOK | {"Name": "more"}))[0] == 409
+
+
+async def test_error_names_the_field_at_fault(api: Api) -> None:
+    mail = {"Name": "ops", "Address": "smtp://127.0.0.1", "From": "a@b", "To": ["c@d"]}
+    invalid = {"Name": "a b", "Address": "x", "From": "x", "To": [], "Form": "x", "Topics": ["x"], "Stacks": ["a/b"]}
+    for field, value in invalid.items():
+        async with api.client.post(PATH, json={**mail, field: value}) as response:
+            assert response.headers["Shoal-Error-Field"] == field
