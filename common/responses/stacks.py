@@ -153,9 +153,9 @@ class FollowedFilesJson(TypedDict, total=False):
 
 class ProjectVariableJson(TypedDict):
     Name: str
-    Required: bool
-    Default: str
-    Source: str
+    Required: NotRequired[bool]
+    Default: NotRequired[str]
+    Source: NotRequired[str]
 
 
 class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):

@@ -202,6 +202,9 @@ class _Generator:
             steps.append(f"watch {self._choose('nothing', 'scale', 'constrain')}")
         if self._overlaps:
             steps.append(f"overlap {self._choose('commit', 'edit')}")
+        if self._follows and self._is_virtual:
+            client = self._choose("cli", "page")
+            steps += self._random.sample([f"change-branch {client} next", f"rotate-token {client}"], 2)
         if self._previews:
             steps.append("preview-expire")
         return [*steps, "heal", "down"]

@@ -13,6 +13,7 @@ from tests.simulation.sequences.data_project import DATA_STACK
 from tests.simulation.sequences.data_steps import DataSteps
 from tests.simulation.sequences.direct_steps import DirectSteps
 from tests.simulation.sequences.editor_steps import EditorSteps
+from tests.simulation.sequences.follow_steps import FollowSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.overlap_steps import OverlapSteps
@@ -33,6 +34,7 @@ STEP_GROUPS = (
     CheckoutSteps,
     BuildSteps,
     EditorSteps,
+    FollowSteps,
     ImportSteps,
     OverlapSteps,
     ReferenceSteps,

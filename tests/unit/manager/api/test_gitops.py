@@ -498,3 +498,48 @@ async def test_admin_build_cannot_deploy_after_a_deploy_users_change(
     repository.responsive.set()
     await poll
     assert "user alice changed the stack" in leader.stack.latest_build.error
+
+
+async def update_follow(manager: Api, expected: Any, query: str = "", **changes: str) -> int:
+    body = {"Settings": {"URL": URL, **changes}, "Expected": expected}
+    status, _ = await manager.call("POST", f"{PATH}/follow/update{query}", body)
+    return status
+
+
+async def test_update_keeps_the_other_settings_and_the_token_on_its_server(manager: Api, leader: GitOpsHarness) -> None:
+    await manager.store.commit([PutObject(User(id="ci", spec=UserSpec(name="ci", role=DEPLOY, stacks=["shop"])))])
+    await manager.call("POST", "/secrets/create", {"Name": "token", "Data": "aHVzaA=="})
+    settings = {"URL": URL, "User": "ci", "Secret": "token", "Path": "deploy", "Every": 10**9}
+    header = base64.urlsafe_b64encode(b'{"registry.example": {"username": "me", "password": "hush"}}').decode()
+    await manager.call("POST", f"{PATH}/follow", settings, {"X-Registry-Config": header})
+    before = leader.stack
+
+    assert await update_follow(manager, settings, Branch="next", User="") == 204
+    assert leader.stack.follow == replace(before.follow, branch="next")
+    assert leader.stack.credentials == before.credentials != b""
+
+    other = "https://other.example/shop.git"
+    assert await update_follow(manager, {**settings, "Branch": "next"}, URL=other) == 204
+    assert leader.stack.follow == replace(before.follow, branch="next", url=other, secret="")
+
+
+async def test_stale_update_neither_undoes_a_change_nor_resumes_a_follow(manager: Api) -> None:
+    assert await update_follow(manager, None, "?dry-run=1") == 204
+    assert await update_follow(manager, None) == 204
+    assert await update_follow(manager, None) == 409
+    seen = (await manager.get(PATH))["Follow"]
+
+    await enable_sync(manager, URL="https://other.example/shop.git")
+    assert await update_follow(manager, seen, Branch="next") == 409
+    await manager.call("DELETE", f"{PATH}/follow")
+    assert await update_follow(manager, seen, Branch="next") == 409
+
+
+async def test_stated_role_is_that_of_the_builds(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    for role in ("admin", "deploy"):
+        await enable_sync(manager)
+        await leader.poll(60)
+        assert (await manager.get(PATH))["CommitRole"]["Role"] == repository.builds[-1].caller.role == role
+        await manager.call("POST", f"{PATH}/variables", {"Set": {"MODE": role}}, forwarded_headers(ALICE))

@@ -1,0 +1,18 @@
+import { expect, test } from "vitest";
+import { chooseSecretName, followCommands, isSshUrl, variableCommands } from "./commands";
+
+test("commands quote text and hold no values", () => {
+  expect(followCommands("shop", { URL: "git@host:shop", Branch: "a;b", Path: "", Secret: "key" })).toEqual([
+    "shoal secret create key deploy-key",
+    "shoal stack follow -p shop --branch 'a;b' --secret key git@host:shop",
+  ]);
+  expect(variableCommands("shop", { KEY: "hush" })).toEqual(["shoal env set -p shop KEY < KEY.txt"]);
+});
+
+test("a new secret gets an unused name", () => {
+  expect(chooseSecretName("shop", ["shop-git-token", "shop-git-token-2"])).toBe("shop-git-token-3");
+});
+
+test("an HTTP URL with a user and a port needs no SSH key", () => {
+  expect(isSshUrl("https://me@host:8443/shop")).toBe(false);
+});
