@@ -1,6 +1,6 @@
 """Declares the responses about the cluster's volumes."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from common.responses import Timestamp
 
@@ -57,6 +57,13 @@ class VolumePlacementJson(TypedDict, total=False):
     Saving: RunningBackupJson | None
 
 
+class ComposeEntryJson(TypedDict):
+    """Locates a mapping in a stack's compose file. `Keys` lead to it from the top level."""
+
+    Stack: str
+    Keys: list[str]
+
+
 class ClusterVolumeJson(VolumePlacementJson):
     """Describes an item of GET /cluster/volumes. `Home` names the primary node, or is ""."""
 
@@ -64,3 +71,4 @@ class ClusterVolumeJson(VolumePlacementJson):
     Home: str
     Nodes: list[VolumeNodeJson]
     Services: list[str]
+    BackupEntry: NotRequired[ComposeEntryJson | None]  # only with `entries=1`

@@ -14,9 +14,9 @@ from common.auth import caller
 from common.auth.caller import DEPLOY
 from common.errors import Conflict, NotFound
 from common.ids import random_object_id
-from common.model import EPOCH, Cluster, Node, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
+from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
-from common.responses.volumes import ClusterVolumeJson, VolumeLossJson, VolumePlacementJson
+from common.responses.volumes import ClusterVolumeJson, ComposeEntryJson, VolumeLossJson, VolumePlacementJson
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
 from manager.api.serializers import optional_time
@@ -24,6 +24,7 @@ from manager.loops.volumes.volume_moves import is_reinstating, request_volume_mo
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.replicas import can_host_volumes, has_free_space, replica_shortage_reason, volume_size
+from manager.stacks.volumes.compose_entries import find_backup_entry
 from manager.state.images.standby import describe_move_image_wait
 from manager.state.lookup import node_name, require_object
 from manager.state.references import ReferenceReason, find_references, referencing_services
@@ -45,6 +46,7 @@ from manager.state.volumes.volumes import (
     services_pinned_to_volume,
 )
 from manager.store.base import Change, PutObject, StoreView
+from manager.store.indices import TEMPLATE_KEY
 from manager.validation.in_use import check_volume_unused
 
 PATH = "/shoal/v1/cluster/volumes"
@@ -81,7 +83,12 @@ class VolumesApi(Endpoints):
             names = sorted(placement.spec.name for placement in view.find(VolumePlacement, "lost", "true"))
         if user.role == DEPLOY:
             names = [name for name in names if user.has_stack(owners.owner_of_name(name))]
-        return http.json_response([_volume_json(view, name, _service_names(view, name)) for name in names])
+
+        volumes = [_volume_json(view, name, _service_names(view, name)) for name in names]
+        if http.query_bool(request, "entries"):
+            for volume in volumes:
+                volume["BackupEntry"] = _find_visible_backup_entry(view, volume["Name"])
+        return http.json_response(volumes)
 
     async def configure(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, VolumeSettingsRequest)
@@ -254,6 +261,16 @@ def _node_name_by_id(view: StoreView, id: str) -> str:
 def _node_state(view: StoreView, id: str) -> str:
     node = view.get(Node, id)
     return node.status.state if node else "removed"
+
+
+def _find_visible_backup_entry(view: StoreView, volume: str) -> ComposeEntryJson | None:
+    user = caller.current_caller()
+    services = [*view.find(Service, "volume", volume), *view.find(Service, "volume", TEMPLATE_KEY)]
+    for service in sorted(services, key=lambda service: service.spec.name):
+        entry = find_backup_entry(view, service.spec, volume)
+        if entry and (user.role != DEPLOY or user.has_stack(entry["Stack"])):
+            return entry
+    return None
 
 
 def _service_names(view: StoreView, volume: str) -> list[str]:

@@ -5,15 +5,11 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 
-from common.compose.errors import ComposeError
-from common.compose.names import StackContext
 from common.model import ServiceSpec
 from common.model.stack import Project
-from common.project_paths import display_path, path_of_volume
-from common.projectfiles.deployed import MOVED_TO_KEY, PATH_KEY, service_mounts
 from common.specs.volume_labels import COPIES_LABEL, FAILOVER_AFTER_LABEL
+from manager.stacks.volumes.compose_entries import find_project_path, find_volume_key
 
 
 class FailoverFix:
@@ -32,13 +28,14 @@ class FailoverFix:
         self._paths: set[str] = set()
 
     def describe_volume(self, name: str) -> str:
-        return self._find_project_path(name) or f"volume {name}"
+        return find_project_path(self._stack, self._project, name) or f"volume {name}"
 
     def replicate_volume(self, name: str) -> None:
-        if path := self._find_project_path(name):
+        if path := find_project_path(self._stack, self._project, name):
             self._paths.add(path)
         else:
-            self._volumes[self._find_volume_key(name)] = f"x-shoal: {self._options}"
+            key = find_volume_key(self._stack, self._project, name) or name.removeprefix(f"{self._stack}_")
+            self._volumes[key] = f"x-shoal: {self._options}"
 
     def replace_anonymous_volume(self, target: str) -> None:
         """Mount a new volume at `target`. Replicas keep separate data, as with the anonymous one."""
@@ -82,24 +79,6 @@ class FailoverFix:
         self._mounts.append(f"{key}:{target}")
         self._volumes[key] = f"x-shoal: {self._options}"
         return key
-
-    def _find_volume_key(self, name: str) -> str:
-        declared = self._project.get("volumes", {})
-        names = StackContext(self._stack, {"volumes": declared})
-        for key in declared:
-            with suppress(ComposeError):  # an unused entry is never validated
-                if names.resolve_name("volumes", key, "") == name:
-                    return key
-        return name.removeprefix(f"{self._stack}_")
-
-    def _find_project_path(self, volume: str) -> str:
-        """Return the volume's path as the compose file has it now, or "" for a named volume."""
-        stored = path_of_volume(self._stack, volume)
-        if stored is None:
-            return ""
-        mounts = (mount for _, mount in service_mounts(self._project) if mount.get(PATH_KEY) == stored)
-        current = next((mount[MOVED_TO_KEY] for mount in mounts if MOVED_TO_KEY in mount), stored)
-        return display_path(str(current))
 
 
 def _format_options(labels: Mapping[str, str]) -> str:
