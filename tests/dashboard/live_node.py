@@ -28,9 +28,9 @@ def running_node(*flags: str) -> Iterator[tuple[Daemon, Services]]:
 
 
 @contextmanager
-def _dashboard(shoald: Daemon) -> Iterator[str]:
-    """Run `shoal dashboard` and yield its single-use URL."""
-    command = [sys.executable, "-m", "shoal", "-H", shoald.url, "dashboard", "--no-browser"]
+def dashboard_url(daemon_url: str, prefix: tuple[str, ...] = ()) -> Iterator[str]:
+    """Run `shoal dashboard` and yield its single-use URL. `prefix` is a command that enters a network namespace."""
+    command = [*prefix, sys.executable, "-m", "shoal", "-H", daemon_url, "dashboard", "--no-browser"]
     environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=REPO, env=environment)
     assert process.stdout is not None
@@ -45,7 +45,7 @@ def _dashboard(shoald: Daemon) -> Iterator[str]:
 @contextmanager
 def open_dashboard(browser: Browser, shoald: Daemon) -> Iterator[Page]:
     """Open the dashboard. On exit, assert that no user-supplied markup was executed."""
-    with _dashboard(shoald) as url, checked_pages(browser) as visit:
+    with dashboard_url(shoald.url) as url, checked_pages(browser) as visit:
         page = visit(url, viewport=DESKTOP, permissions=["clipboard-read", "clipboard-write"])
         expect(page.locator("main h1")).to_be_visible()
         yield page

@@ -179,6 +179,7 @@ def generate_volumes(cluster):
                 "Home": primary["name"],
                 "Nodes": [{"Name": primary["name"], "State": primary["state"]}],
                 "Services": [service["name"]],
+                "BackupEntry": {"Stack": service["stack"], "Keys": ["x-shoal", "paths", "./data"]},
                 "Size": 40 * 10**9,
                 "Wanted": 1,
                 "Copies": [replica],
@@ -208,6 +209,15 @@ def generate_status(cluster):
     }
 
 
+def generate_fixed_responses():
+    """Return the responses to GET requests that do not depend on the generated cluster, by path."""
+    user = {"Name": "ci", "Role": "deploy", "Stacks": ["shop"], "Web": ["*.shop.example.com"]}
+    return {
+        "/shoal/v1/volumes/targets": [{"Name": "offsite", "Repository": "s3:https://s3.example.com/backups"}],
+        "/shoal/v1/cluster/users": [{"ID": "user0", "CreatedAt": "2026-01-12T09:14:07Z", "Spec": user}],
+    }
+
+
 class MockDashboardServer:
     """Serves one generated cluster. Tests modify it with `change` and close all watch streams with `close_streams`."""
 
@@ -219,6 +229,7 @@ class MockDashboardServer:
         self.tickets = tickets.AuthTicketStore()
         self.role = "admin"
         self.host = "localhost"
+        self.responses = generate_fixed_responses()
 
     def app(self):
         app = web.Application(middlewares=[self._authenticate])
@@ -239,7 +250,7 @@ class MockDashboardServer:
         app.router.add_get("/shoal/v1/cluster/web/settings", self._web_settings)
         app.router.add_get("/shoal/v1/cluster/receivers", self._receivers)
         app.router.add_static("/dashboard/", DASHBOARD_DIST)
-        app.router.add_route("*", "/{path:.*}", self._not_found)
+        app.router.add_route("*", "/{path:.*}", self._fixed_response)
         app.on_shutdown.append(self._stop)
         return app
 
@@ -398,7 +409,9 @@ class MockDashboardServer:
         }
         return {"at": time.time(), "tasks": tasks, "nodes": nodes, "disks": disks, "web": requests}
 
-    async def _not_found(self, request):
+    async def _fixed_response(self, request):
+        if request.method == "GET" and request.path in self.responses:
+            return web.json_response(self.responses[request.path])
         return web.json_response({"message": f"The mock has no {request.path}."}, status=404)
 
 

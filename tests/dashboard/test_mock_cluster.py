@@ -168,7 +168,7 @@ def test_buttons_match_role_permissions(visit, serve):
         ("stacks/blog", "blog", []),
         ("services/service0001", "blog_api", []),
         ("nodes/node0000", "host-1", []),
-        ("web", "Domains", []),
+        ("web", "Domains", ["Add a domain"]),
         ("web/shop0.example.com", "shop0.example.com", []),
         ("volumes", "Volumes", []),
         ("volumes/shop_web_data", "shop_web_data", []),

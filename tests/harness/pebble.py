@@ -32,9 +32,11 @@ class Pebble:
         self.directory = f"https://{self._host}:{self.port}/dir"
         self.dns_management_url = f"http://{self._host}:{self._management_port}"
         self._prefix = prefix
+        self._ca_file = ca.file
+        self._roots_port = free_port()
         config = {
             "listenAddress": f"{self._host}:{self.port}",
-            "managementListenAddress": "",
+            "managementListenAddress": f"{self._host}:{self._roots_port}",
             "certificate": str(certificate),
             "privateKey": str(key),
             "httpPort": http,
@@ -71,7 +73,13 @@ class Pebble:
     def _is_listening(self) -> bool:
         """Check the sockets, because both servers log their addresses before they bind them."""
         sockets = run(*self._prefix, "ss", "-Hltun").split()
-        return all(f"{self._host}:{port}" in sockets for port in (self.port, self.dns, self._management_port))
+        ports = (self.port, self.dns, self._management_port, self._roots_port)
+        return all(f"{self._host}:{port}" in sockets for port in ports)
+
+    def fetch_issuing_root(self) -> str:
+        """Return the root of the issued certificates, which is new at each start. `roots` verifies only Pebble's own API."""
+        url = f"https://{self._host}:{self._roots_port}/roots/0"
+        return run(*self._prefix, "curl", "-sSf", "-m", "30", "--noproxy", "*", "--cacert", str(self._ca_file), url)
 
     def configure_dns(self, path: str, **body: Any) -> None:
         """Call the DNS server's management API, for example `set-default-ipv4 ip=…` or `set-txt host=… value=…`."""

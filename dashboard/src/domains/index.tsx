@@ -26,6 +26,7 @@ import {
   formatRouteSettings,
   displayAddress,
 } from "./routes";
+import { AddDomainDialog, listRoutableServices } from "./add-dialog";
 import { RouteDetail } from "./detail";
 import { useRoutes } from "./use-routes";
 import { WebSettingsDialog } from "./settings";
@@ -132,6 +133,7 @@ function RouteTable({ routes }: { routes: readonly Route[] }) {
 export default function Domains({ segments: [selected] }: PageProps) {
   const { routes, error, reload } = useRoutes();
   const [editingSettings, setEditingSettings] = useState(false);
+  const [isAdding, setAdding] = useState(false);
   if (connection.value.state === "waiting" || (!routes && !error)) return <LoadingPage title="Domains" />;
   const selectedRoutes = routes?.filter(({ Address }) => Address === selected) ?? [];
   if (selectedRoutes.length) return <RouteDetail routes={selectedRoutes} reload={reload} />;
@@ -141,6 +143,11 @@ export default function Domains({ segments: [selected] }: PageProps) {
         <SearchField label="Search domains" />
         {canCall(`GET ${ROUTES_PATH}/settings`) && (
           <button onClick={() => setEditingSettings(true)}>Certificates and proxies</button>
+        )}
+        {listRoutableServices().length > 0 && (
+          <button class="primary" onClick={() => setAdding(true)}>
+            Add a domain
+          </button>
         )}
       </PageHeader>
       {selected !== undefined && routes && <EmptyState title="Domain not found" />}
@@ -158,6 +165,7 @@ export default function Domains({ segments: [selected] }: PageProps) {
           Add <code>x-shoal: {"{web: shop.example.com}"}</code> to a service in the compose file.
         </EmptyState>
       )}
+      {isAdding && <AddDomainDialog onClose={() => setAdding(false)} />}
       {editingSettings && <WebSettingsDialog onClose={() => setEditingSettings(false)} />}
     </>
   );

@@ -5,7 +5,6 @@ import { clusterFindings, findings, findingsError } from "../findings/store";
 import { connection, healthByService, nodes, currentTasksByService, services } from "../live";
 import { type PageProps, pageUrl } from "../router";
 import { StackTable, productionStacks } from "../stacks/list";
-import { EmptyState } from "../ui/empty-state";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
 import { Status, type Tone } from "../ui/status";
@@ -15,6 +14,7 @@ import { NodeCard } from "./node-card";
 import "./overview.css";
 import { groupTasksByNode } from "./task-groups";
 import { RecentDeploys } from "./recent-deploys";
+import { FirstSteps, RemainingSteps } from "./setup";
 
 const MAX_STACKS = 8;
 const MAX_NODES_BESIDE_DEPLOYS = 6; // more nodes get the full width
@@ -101,7 +101,7 @@ export default function Overview(_: PageProps) {
     <>
       <PageHeader title="Overview" note={<ClusterCounts />} />
       <ProblemList />
-      <ConvergingServices />
+      {services.value.size ? <ConvergingServices /> : <FirstSteps />}
       <div
         class={
           productionStacks.value.length && cards.length <= MAX_NODES_BESIDE_DEPLOYS
@@ -121,13 +121,7 @@ export default function Overview(_: PageProps) {
           </div>
         </section>
       </div>
-      {!services.value.size && (
-        <EmptyState title="No services yet">
-          <a class="button primary" href={pageUrl("deploy")}>
-            Deploy a compose file
-          </a>
-        </EmptyState>
-      )}
+      {services.value.size > 0 && <RemainingSteps />}
       <TaskTooltip />
     </>
   );

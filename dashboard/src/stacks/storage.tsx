@@ -5,6 +5,7 @@ import type { Service } from "../state";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
 import { VolumeTable, useConsumers } from "../volumes";
+import { ScheduleBackupsButton, canScheduleBackups } from "../volumes/schedule-dialog";
 import { useMeasuredVolumes, useVolumes } from "../volumes/use-volumes";
 
 /** Returns whether the volume has the stack's prefix. The stack shop does not own the volumes of shop_staging. */
@@ -27,6 +28,12 @@ export function StackStorage({ stack, members }: { stack: string; members: reado
   const own = volumes.filter(({ Name }) => belongsToStack(Name));
   return (
     <>
+      {own.some(canScheduleBackups) && (
+        <div class="section-header">
+          <h2>Volumes</h2>
+          <ScheduleBackupsButton volumes={own} />
+        </div>
+      )}
       {own.length ? <VolumeTable volumes={own} consumersOf={consumersOf} /> : <EmptyState title="No volumes" />}
       {canCall("POST /shoal/v1/volumes/snapshots") && (
         <BackupList volumes={own} includes={belongsToStack} onRestored={reload} />

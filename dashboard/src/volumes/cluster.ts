@@ -16,11 +16,18 @@ export interface Loss {
   Next: string; // suggested remedy
 }
 
+/** A mapping in a stack's compose file. `Keys` lead to it from the top level. */
+export interface ComposeEntry {
+  Stack: string;
+  Keys: string[];
+}
+
 /** The fields after `Services` are present only for cluster-managed volumes, which have a primary (`Home`). */
 export interface Volume {
   Name: string;
   Home: string; // name of the primary node
   Nodes: { Name: string; State: string }[];
+  BackupEntry?: ComposeEntry | null; // null if it cannot have a backup schedule; managers before 0.7.0 omit it
   Services: string[];
   AsideOf?: string; // the volume whose earlier data this is; set by `mergeVolumes`
   HomeID?: string; // node names are not unique

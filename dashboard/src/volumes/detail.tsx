@@ -16,6 +16,7 @@ import { formatBytes } from "../ui/units";
 import { type Consumer, ConsumerList } from "../ui/consumer-list";
 import { type Replica, type Volume, primaryState, volumeHealth, toUnixSeconds } from "./cluster";
 import { BackupDialog, MoveVolumeDialog } from "./dialogs";
+import { ScheduleBackupsButton } from "./schedule-dialog";
 import { VOLUMES_PATH } from "./use-volumes";
 
 interface Props {
@@ -86,6 +87,7 @@ export function VolumeDetail({ volume, consumers, reload }: Props) {
           </button>
         )}
         {canCall("POST /shoal/v1/volumes/backup") && <button onClick={() => setOpen("backup")}>Back up</button>}
+        <ScheduleBackupsButton volumes={[volume]} />
         {consumers.every(({ isIdle }) => isIdle) && canCall(`DELETE ${VOLUMES_PATH}/{name}`) && (
           <button class="destructive" onClick={() => void removeAll()}>
             Remove

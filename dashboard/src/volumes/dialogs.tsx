@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { formatProgress, sendJson, postWithProgress } from "../api";
 import type { Target } from "../backups/requests";
 import { nodes } from "../live";
+import { pageUrl } from "../router";
 import { labelsCodec } from "../services/codecs";
 import { Dialog } from "../ui/dialog";
 import { EmptyState } from "../ui/empty-state";
@@ -95,7 +96,7 @@ export function BackupDialog({ volume: { Name, Target }, onClose }: Props) {
     <Dialog title={`Back up ${Name}`} onClose={onClose}>
       {error || targets?.length === 0 ? (
         <EmptyState title={error || "No backup targets yet"}>
-          Add one with <code>shoal volume target add NAME REPOSITORY</code>.
+          <a href={pageUrl("targets")}>Add a backup target</a>
         </EmptyState>
       ) : (
         <Form action="Back up" canSubmit={Boolean(target)} submit={submit} onCancel={onClose}>

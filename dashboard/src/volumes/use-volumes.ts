@@ -13,7 +13,7 @@ interface LocalVolumes {
 
 /** Returns the live list of volumes visible to the user. Local volumes come from this node, not from the managers. */
 export function useVolumes(): { volumes: Volume[] | null; error: string; reload: () => Promise<void> } {
-  const [cluster, error, reloadCluster] = useFetch<Volume[]>(VOLUMES_PATH);
+  const [cluster, error, reloadCluster] = useFetch<Volume[]>(`${VOLUMES_PATH}?entries=1`);
   const [local, , reloadLocal] = useFetch<LocalVolumes>(canCall("GET /volumes") ? "/volumes" : VOLUMES_PATH);
   const reload = async (): Promise<void> => {
     await Promise.all([reloadCluster(), reloadLocal()]);
