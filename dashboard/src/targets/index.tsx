@@ -16,6 +16,9 @@ import { VerifyDialog } from "./verify-dialog";
 
 const POLL_INTERVAL_MS = 3000;
 
+/** A repository that was only used by its address is listed under that address, with its password masked. */
+const isNamed = ({ Name, Repository }: ListedTarget): boolean => Name !== Repository;
+
 /** Lists the backup targets and the cluster's backup schedule. Admins only. */
 export default function Targets() {
   const [targets, error, reload] = useFetch<ListedTarget[]>(TARGETS_PATH);
@@ -55,7 +58,7 @@ export default function Targets() {
       {error && <EmptyState title="Failed to load backup targets">{error}</EmptyState>}
       {!error && !targets && <Loading />}
       {targets && <TargetTable targets={targets} onShowKey={setRevealing} onVerify={setVerifying} />}
-      {targets && <ClusterBackups targets={names} />}
+      {targets && <ClusterBackups targets={targets.filter(isNamed).map(({ Name }) => Name)} />}
     </>
   );
 }

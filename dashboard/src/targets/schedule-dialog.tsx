@@ -29,7 +29,7 @@ interface Props {
 /** Edits the schedule. It sends only the edited fields, because a stale retention policy would delete backups. */
 export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
   const [previous, setPrevious] = useState(report);
-  const [defaults] = useState({ To: targets[0] ?? "", Every: "24h", Keep: "" });
+  const [defaults] = useState({ To: report?.Schedule.To ?? targets[0] ?? "", Every: "24h", Keep: "" });
   const [edits, setEdits] = useState<Partial<ScheduleText>>({});
   const [passphrase, setPassphrase] = useState("");
   const initial = previous ? formatSchedule(previous.Schedule) : defaults;

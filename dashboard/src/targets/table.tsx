@@ -27,7 +27,7 @@ export function TargetTable({ targets, onShowKey, onVerify }: Props) {
       rows={targets}
       rowKey={({ Name, Cluster }) => `${Name} ${Cluster}`}
       columns={[
-        { title: "Name", sortKey: ({ Name }) => Name, cell: ({ Name }) => Name },
+        { title: "Name", width: "26%", sortKey: ({ Name }) => Name, cell: ({ Name }) => Name },
         { title: "Repository", cell: ({ Repository }) => Repository },
         {
           title: "Scope",
