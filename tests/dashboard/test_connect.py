@@ -1,0 +1,150 @@
+"""Tests connecting a private repository and editing the followed stack, in Chromium on a real node."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from playwright.sync_api import Locator, Page, Route, expect
+
+from tests.dashboard import private_repository
+from tests.dashboard.live_node import button, open_route, running_node
+from tests.harness.daemon import Daemon
+from tests.harness.git_repository import GitRepository
+
+INITIAL_ROUTE = "connect"  # opened by the `page` fixture
+TOKEN = "hush-token"
+PASSWORD = "hush-$pass'word"
+FILES = {
+    "Dockerfile": "FROM busybox\nRUN echo compiled $((6 * 7)) assets\n",
+    "compose.yaml": """name: shop
+services:
+  web:
+    build: .
+    command: [httpd, -f]
+    init: true
+    environment: {PASSWORD: "${PASSWORD:?}", SALT: "${SALT:-changeme}"}
+""",
+    "compose.override.yaml": "services: {web: {hostname: development}}",
+    "production.yaml": "services: {web: {ports: ['${PORT}:80']}}",
+    "blog/compose.yaml": "services: {web: {image: 'localhost:5000/blog', deploy: {replicas: 0}}}",
+}
+
+
+class Remote(NamedTuple):
+    url: str
+    token_file: Path
+
+
+@pytest.fixture(scope="module")
+def shoald() -> Iterator[Daemon]:
+    with running_node("--registry", "localhost:5000") as (daemon, _):
+        daemon.docker("swarm", "init", "--advertise-addr", "127.0.0.1")  # users need a cluster
+        yield daemon
+
+
+@pytest.fixture
+def remote(shoald: Daemon, tmp_path: Path) -> Iterator[Remote]:
+    repository = GitRepository(tmp_path)
+    repository.commit(FILES)
+    repository.git("branch", "next")
+    repository.git("update-server-info")
+    token_file = tmp_path / ".git" / "token"
+    token_file.write_text(TOKEN)
+
+    command = shoald.inside(sys.executable, private_repository.__file__)
+    with subprocess.Popen(
+        command, cwd=token_file.parent, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
+    ) as server:
+        try:
+            yield Remote(server.stdout.readline().strip(), token_file)
+        finally:
+            server.terminate()
+
+
+def submit_field(page: Page, label: str, value: str) -> Locator:
+    field = page.get_by_label(label, exact=True)
+    field.fill(value)
+    expect(page.locator("form button.primary")).to_be_enabled()
+    field.press("Enter")
+    return field
+
+
+def expect_rejected_value(page: Page, label: str, value: str, message: str) -> None:
+    field = submit_field(page, label, value)
+    expect(field.locator("..").get_by_role("alert")).to_contain_text(message)
+    expect(field).to_have_value(value)
+
+
+def list_secrets_of(shoald: Daemon, stack: str) -> list[str]:
+    names = shoald.shoal("secret", "ls", "--format", "{{.Name}}").stdout.split()
+    return sorted(name for name in names if name.startswith(stack))
+
+
+def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remote: Remote) -> None:
+    main = page.locator("main")
+    page.get_by_label("Repository URL").fill(remote.url)
+    expect_rejected_value(page, "Access token", "hush-wrong", "rejected the credentials")
+    page.get_by_label("Access token").fill(TOKEN)
+    expect_rejected_value(page, "Branch", "missing", "not found")
+    submit_field(page, "Branch", "main")
+    expect(main).to_contain_text("Stack shop will also use compose.override.yaml")
+    expect(main).to_contain_text("Commits have the admin role")
+    expect(main).to_contain_text("changeme")
+    page.get_by_label("PASSWORD", exact=True).fill(PASSWORD)
+
+    button(page, "Back").click()
+    submit_field(page, "Compose files", "compose.yaml:production.yaml")
+    expect_rejected_value(page, "PORT", "8" * 70_000, "exceeds")
+    assert list_secrets_of(shoald, "shop") == []
+    expect(main).to_contain_text(f"shoal stack follow -p shop --branch main --secret shop-git-token {remote.url}")
+    expect(main).not_to_contain_text("hush")
+
+    submit_field(page, "PORT", "8080")
+    expect(page.get_by_role("region", name="Build log")).to_contain_text("compiled 42 assets")
+    expect(page.get_by_role("region", name="Addresses").get_by_role("link", name="8080")).to_be_visible()
+    assert f"PASSWORD={PASSWORD}" in shoald.shoal("service", "inspect", "--pretty", "shop_web").stdout
+    assert "hush" not in page.evaluate("JSON.stringify([location.href, localStorage, sessionStorage])")
+    assert "hush" not in shoald.tail(10_000)
+
+
+def test_manager_that_ignores_the_query_asks_for_an_upgrade(page: Page, remote: Remote) -> None:
+    def remove_query(route: Route) -> None:
+        route.continue_(url=route.request.url.partition("?")[0])
+
+    page.route("**/follow/name*", remove_query, times=1)
+    submit_field(page, "Repository URL", remote.url)
+    expect(page.locator("form").get_by_role("alert")).to_contain_text("older release")
+
+
+def test_edits_keep_the_other_settings(page: Page, shoald: Daemon, remote: Remote) -> None:
+    created = shoald.shoal("user", "create", "--role", "deploy", "--stack", "blog", "--token", "ci")
+    assert created.returncode == 0, created.stderr
+    shoald.shoal("secret", "create", "blog-git-token", str(remote.token_file))
+    followed = shoald.shoal(
+        "stack", "follow", "-p", "blog", "--path", "blog", "--user", "ci", "--secret", "blog-git-token", remote.url
+    )
+    assert "restrictions of user ci" in followed.stdout, followed.stderr
+    open_route(page, "stacks/blog")
+    section = page.get_by_role("region", name="Git repository")
+    dialog = page.get_by_role("dialog")
+
+    button(section, "Change branch").click()
+    expect_rejected_value(page, "Branch", "a:b", "invalid branch")
+    submit_field(page, "Branch", "next")
+    page.wait_for_url("**/deploys")
+    open_route(page, "stacks/blog", fresh=True)
+
+    button(section, "Rotate token").click()
+    expect_rejected_value(page, "Access token", "hush-new", "rejected the credentials")
+    remote.token_file.write_text("hush-new")
+    button(dialog, "Save").click()
+    for text in ("blog-git-token-2", "next", "restrictions of user ci"):
+        expect(section).to_contain_text(text)
+    assert list_secrets_of(shoald, "blog") == ["blog-git-token", "blog-git-token-2"]
+
+    button(section, "Stop following").click()
+    button(dialog, "Stop following").click()
+    expect(section).to_have_count(0)
