@@ -36,7 +36,7 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/stacks/{name}/builds/": "view build logs",
     "/stacks/{name}/files": "send project files",
     "/stacks/{name}/follow/name": "configure stacks to follow repositories",
-    "/stacks/{name}/follow/update": "configure stacks to follow repositories",
+    "/stacks/{name}/follow/settings": "configure stacks to follow repositories",
     "/stacks/{name}/images": "build images",
     "/stacks/{name}/paths": "view how project paths are deployed",
     "/stacks/{name}/run": "run one-off commands",

@@ -221,7 +221,7 @@ POST   /shoal/v1/cluster/stacks/{name}/down/plan     deploy              manager
 DELETE /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow                            managers
 POST   /shoal/v1/cluster/stacks/{name}/follow/name                       managers
-POST   /shoal/v1/cluster/stacks/{name}/follow/update                     managers
+POST   /shoal/v1/cluster/stacks/{name}/follow/settings                   managers
 GET    /shoal/v1/cluster/stacks/{name}/images        deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/images        deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}/logs          deploy view         managers

@@ -56,7 +56,7 @@ export function inspectRepository(stack: string, inspection: Inspection): Promis
 
 /** Changes the non-empty `settings`, provided that the stack still has the `expected` ones. */
 export function updateFollow(stack: string, settings: FollowSettings, expected: FollowSettings | null): Promise<void> {
-  return postToCurrentManager(`${stackPath(stack)}/follow/update`, { Settings: settings, Expected: expected });
+  return postToCurrentManager(`${stackPath(stack)}/follow/settings`, { Settings: settings, Expected: expected });
 }
 
 /** Throws what `updateFollow` would, and changes nothing. */
@@ -65,7 +65,7 @@ export function checkFollowUpdate(
   settings: FollowSettings,
   expected: FollowSettings | null,
 ): Promise<void> {
-  return postToCurrentManager(`${stackPath(stack)}/follow/update?dry-run=1`, {
+  return postToCurrentManager(`${stackPath(stack)}/follow/settings?dry-run=1`, {
     Settings: settings,
     Expected: expected,
   });

@@ -116,7 +116,7 @@ class StacksApi(Endpoints):
             web.post(f"{PATH}/{{name}}/variables/apply", self.apply_variables),
             web.post(f"{PATH}/{{name}}/run", self.run_one_off),
             web.post(f"{PATH}/{{name}}/follow", self.enable_gitops),
-            web.post(f"{PATH}/{{name}}/follow/update", self.update_gitops),
+            web.post(f"{PATH}/{{name}}/follow/settings", self.update_gitops),
             web.delete(f"{PATH}/{{name}}/follow", self.disable_gitops),
         ]
 

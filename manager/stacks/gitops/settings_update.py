@@ -37,7 +37,7 @@ class FollowChanges(Spec, frozen=True, kw_only=True):
 
 
 class FollowUpdate(Spec, frozen=True, kw_only=True):
-    """Holds the body of POST …/follow/update. `expected` has the settings that the user saw, or None for a new follow."""
+    """Holds the body of POST …/follow/settings. `expected` has the settings that the user saw, or None for a new follow."""
 
     settings: FollowChanges = FollowChanges()
     expected: GitOpsSource | None = None

@@ -51,7 +51,7 @@ class FollowSteps:
         before = self._target.get(self._path)["Follow"]
         if client == "page":
             update = {"Settings": {"URL": before["URL"], key: value}, "Expected": before}
-            self._target.post(f"{self._path}/follow/update", update)
+            self._target.post(f"{self._path}/follow/settings", update)
         else:
             result = self._user.shoal("stack", "follow", f"--{key.lower()}", value, before["URL"])
             require(result.code == 0, "follow-is-accepted", result.output)

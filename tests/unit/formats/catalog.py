@@ -56,6 +56,7 @@ import manager.api.data_path.encryption
 import manager.api.previews
 import manager.api.services.job_runs
 import manager.api.services.start_stop
+import manager.api.stacks.followed_name
 import manager.api.stacks.stack_removal
 import manager.api.status.summaries
 import manager.api.volumes.volume_choice
@@ -82,6 +83,7 @@ import manager.recovery.backup.restoring
 import manager.recovery.migration.endpoints
 import manager.recovery.migration.store_location
 import manager.scheduling.scheduler.usage
+import manager.stacks.gitops.settings_update
 import manager.stacks.plans.plan
 import manager.state.access.audit
 import manager.state.images.cluster_credentials
@@ -331,6 +333,8 @@ MESSAGES: dict[str, Any] = {
     "Git poll response": common.protocol.gitops_api.PollRepositoryResponse,
     "Git deploy request": common.protocol.gitops_api.DeployCommitRequest,
     "Git deploy event": common.protocol.gitops_api.BuildEvent,
+    "follow update": manager.stacks.gitops.settings_update.FollowUpdate,
+    "repository inspection request": manager.api.stacks.followed_name.InspectionRequest,
     "data loss warnings": common.protocol.node_data.DataLossWarnings,
     "node data report": common.protocol.node_data.NodeDataReport,
     "reference query": common.protocol.references.ReferenceQuery,

@@ -502,7 +502,7 @@ async def test_admin_build_cannot_deploy_after_a_deploy_users_change(
 
 async def update_follow(manager: Api, expected: Any, query: str = "", **changes: str) -> int:
     body = {"Settings": {"URL": URL, **changes}, "Expected": expected}
-    status, _ = await manager.call("POST", f"{PATH}/follow/update{query}", body)
+    status, _ = await manager.call("POST", f"{PATH}/follow/settings{query}", body)
     return status
 
 
