@@ -1,4 +1,4 @@
-"""Tests adding a backup target and scheduling cluster backups, in Chromium on a real node."""
+"""Tests adding a backup target and scheduling cluster backups, in Chromium on a real manager."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -8,7 +8,7 @@ from playwright.sync_api import Locator, Page, expect
 
 from common.model import SECOND
 from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH
-from tests.dashboard.live_node import button
+from tests.dashboard.live_node import PHONE, button
 from tests.harness.daemon import Daemon, daemon
 
 INITIAL_ROUTE = "targets"  # opened by the `page` fixture
@@ -23,6 +23,8 @@ def output_of(shoald: Daemon, *arguments: str | Path) -> str:
 @pytest.fixture(scope="module")
 def shoald() -> Iterator[Daemon]:
     with daemon() as node:
+        output_of(node, "volume", "target", "add", "earlier", node.directory / "earlier")
+        node.docker("swarm", "init", "--advertise-addr", node.address)
         output_of(node, "volume", "target", "add", "spare", node.directory / "spare")
         yield node
 
@@ -94,9 +96,12 @@ def test_schedule_form_keeps_what_another_admin_changed(page: Page, shoald: Daem
 
     details = page.get_by_role("region", name="Cluster backups").locator("dl")
     button(page, "Set schedule").click()
+    expect(page.get_by_label("Target", exact=True)).not_to_contain_text("earlier")
     page.get_by_label("Target", exact=True).select_option("spare")
     textbox(page, "Retention").fill("daily=7")
     textbox(page, "Passphrase").fill("hush")
+    expect_rejected(page, "Repeat the passphrase", "hsuh", "do not match")
+    textbox(page, "Repeat the passphrase").fill("hush")
     expect_rejected(page, "Interval", "nightly", "invalid duration")
     button(page, "Save schedule").click()
     expect(details).to_contain_text("Succeeded")
@@ -117,3 +122,19 @@ def test_schedule_form_keeps_what_another_admin_changed(page: Page, shoald: Daem
     textbox(page, "Retention").fill("daily=90,weekly=4")
     button(page, "Save schedule").click()
     expect(details).to_contain_text("daily=90,weekly=4")
+
+
+def test_tall_form_keeps_its_input_and_scrolls_to_its_error(page: Page) -> None:
+    page.set_viewport_size({**PHONE, "height": 400})
+    button(page, "Add target").click()
+    textbox(page, "Repository").fill("relative")
+    textbox(page, "Name").fill("typed")
+    page.mouse.click(2, 2)
+    textbox(page, "Name").dispatch_event("cancel")  # as a file input does when its chooser is canceled
+    expect(textbox(page, "Name")).to_have_value("typed")
+
+    page.route("**/volumes/targets", lambda route: route.fulfill(status=503, json={"message": "no leader"}), times=1)
+    textbox(page, "Name").press("Enter")
+    expect(page.get_by_text("no leader")).to_be_in_viewport()
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("dialog")).to_have_count(0)

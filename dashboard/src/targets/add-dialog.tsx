@@ -52,7 +52,7 @@ export function AddTargetDialog({ onAdded, onClose }: Props) {
           value={repository}
           onInput={setRepository}
           placeholder="s3:https://s3.example.com/backups"
-          hint="An s3:, sftp:, rest: or rclone: address, an absolute directory, or nodes:NODE,NODE."
+          hint="An s3:, sftp:, rest: or rclone: address, an absolute directory, or nodes:NODE,NODE. A directory is on each node's own disk, and is lost with it, unless you mount other storage there."
         />
         <TextField
           name="Env"

@@ -19,6 +19,13 @@ const POLL_INTERVAL_MS = 3000;
 /** A repository that was only used by its address is listed under that address, with its password masked. */
 const isNamed = ({ Name, Repository }: ListedTarget): boolean => Name !== Repository;
 
+/** A cluster cannot schedule backups to the targets that a node added while it was standalone. */
+function listSchedulableTargets(targets: ListedTarget[]): string[] {
+  const shared = targets.filter(({ Cluster }) => Cluster);
+  const usable = shared.length ? shared : targets.filter(isNamed);
+  return usable.map(({ Name }) => Name);
+}
+
 /** Lists the backup targets and the cluster's backup schedule. Admins only. */
 export default function Targets() {
   const [targets, error, reload] = useFetch<ListedTarget[]>(TARGETS_PATH);
@@ -58,7 +65,7 @@ export default function Targets() {
       {error && <EmptyState title="Failed to load backup targets">{error}</EmptyState>}
       {!error && !targets && <Loading />}
       {targets && <TargetTable targets={targets} onShowKey={setRevealing} onVerify={setVerifying} />}
-      {targets && <ClusterBackups targets={targets.filter(isNamed).map(({ Name }) => Name)} />}
+      {targets && <ClusterBackups targets={listSchedulableTargets(targets)} />}
     </>
   );
 }

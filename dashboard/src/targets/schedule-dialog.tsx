@@ -3,7 +3,7 @@ import { ApiError } from "../api";
 import { EquivalentCommand } from "../ui/copyable";
 import { Dialog } from "../ui/dialog";
 import { SelectField, TextField } from "../ui/field";
-import { Form } from "../ui/form";
+import { FieldError, Form } from "../ui/form";
 import { postOrAskForUpgrade } from "./requests";
 import {
   SCHEDULE_PATH,
@@ -32,6 +32,7 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
   const [defaults] = useState({ To: report?.Schedule.To ?? targets[0] ?? "", Every: "24h", Keep: "" });
   const [edits, setEdits] = useState<Partial<ScheduleText>>({});
   const [passphrase, setPassphrase] = useState("");
+  const [repeated, setRepeated] = useState("");
   const initial = previous ? formatSchedule(previous.Schedule) : defaults;
   const values = { ...initial, ...edits };
 
@@ -41,6 +42,8 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
     setEdits(changed);
   };
   const submit = async (): Promise<void> => {
+    // A mistyped passphrase would go unnoticed until a recovery, when no backup could be read.
+    if (passphrase && passphrase !== repeated) throw new FieldError("Repeated", "The passphrases do not match.");
     const base = previous ? { Previous: previous.Schedule } : { To: values.To };
     const request = { ...base, ...edits, Every: edits.Every?.trim(), Passphrase: passphrase };
     try {
@@ -81,6 +84,9 @@ export function ScheduleDialog({ report, targets, onSaved, onClose }: Props) {
           secret
           hint={previous?.HasPassphrase ? CURRENT_PASSPHRASE_HINT : NO_PASSPHRASE_HINT}
         />
+        {passphrase && (
+          <TextField name="Repeated" label="Repeat the passphrase" value={repeated} onInput={setRepeated} secret />
+        )}
         <EquivalentCommand lines={[formatScheduleCommand(values, Boolean(passphrase))]} />
       </Form>
     </Dialog>

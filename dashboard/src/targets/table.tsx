@@ -27,8 +27,14 @@ export function TargetTable({ targets, onShowKey, onVerify }: Props) {
       rows={targets}
       rowKey={({ Name, Cluster }) => `${Name} ${Cluster}`}
       columns={[
-        { title: "Name", width: "26%", sortKey: ({ Name }) => Name, cell: ({ Name }) => Name },
-        { title: "Repository", cell: ({ Repository }) => Repository },
+        {
+          title: "Name",
+          width: "26%",
+          sortKey: ({ Name }) => Name,
+          cell: ({ Name }) => Name,
+          reason: ({ Name, Repository }) => (isNarrow.value && Name !== Repository ? Repository : ""),
+        },
+        { title: "Repository", minViewport: "half", cell: ({ Repository }) => Repository },
         {
           title: "Scope",
           width: "120px",
@@ -38,7 +44,7 @@ export function TargetTable({ targets, onShowKey, onVerify }: Props) {
         { title: "Variables", minViewport: "wide", cell: ({ Env }) => Env.join(", ") },
         {
           title: "Actions",
-          width: isNarrow.value ? "96px" : "160px",
+          width: "160px",
           cell: ({ Name }) => (
             <div class="actions">
               <button class="small" aria-label={`Verify ${Name}`} onClick={() => onVerify(Name)}>

@@ -22,16 +22,21 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
       if (previousFocus instanceof HTMLElement) previousFocus.focus();
     };
   }, []);
+  // The backdrop and the scrollbar both target the dialog itself. Pressing them must not discard a form's input.
+  const closeFromBackdrop = ({ target }: MouseEvent): void => {
+    if (target === element.current && !element.current?.querySelector("form")) onClose();
+  };
   return (
     <dialog
       ref={element}
       class={wide ? "wide" : ""}
       aria-labelledby={heading}
       onCancel={(event) => {
+        if (event.target !== element.current) return; // bubbled from a canceled file chooser
         event.preventDefault();
         onClose();
       }}
-      onMouseDown={(event) => event.target === element.current && onClose()}
+      onMouseDown={closeFromBackdrop}
     >
       <div class="dialog-body">
         <h2 id={heading}>{title}</h2>

@@ -65,6 +65,7 @@ export function TextField({
     value,
     placeholder,
     spellcheck: false,
+    autoCorrect: "off",
     autocapitalize: "off" as const,
     onInput: (event: { currentTarget: { value: string } }) => onInput(event.currentTarget.value),
   };

@@ -1,5 +1,5 @@
 import { type ComponentChildren, createContext } from "preact";
-import { useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api";
 
 /** An error that a form shows next to the field with this name, or above its buttons if it has no such field. */
@@ -48,6 +48,9 @@ export function Form({ action, danger = false, canSubmit = true, submit, onCance
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<FieldError | null>(null);
   const element = useRef<HTMLFormElement>(null);
+  useEffect(() => {
+    if (error) element.current?.querySelector(".error-text:not(:empty)")?.scrollIntoView({ block: "nearest" });
+  }, [error]);
   const onSubmit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault();
     setBusy(true);
