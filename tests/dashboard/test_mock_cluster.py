@@ -35,6 +35,9 @@ PAGES = [
     "/images",
     "/network",
     "/notify",
+    "/connect",
+    "/targets",
+    "/users",
 ]
 CONTRAST_SCRIPT = (Path(__file__).parent / "contrast.js").read_text().partition("\n")[2].rstrip(";\n")
 XSS_PAYLOAD = "<img src=x onerror='window.broken=true'><b>bold</b>"

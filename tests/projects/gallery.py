@@ -112,13 +112,16 @@ class Checkout:
         return file
 
 
-def serve_images(servers: Servers, others: dict[str, bytes] | None = None) -> None:
-    images = {
+def gallery_images() -> dict[str, bytes]:
+    return {
         "library/nginx:1.28": nginx_image(),
         "library/postgres:17": postgres_image(),
         "library/python:3.13-slim": python_image(EXAMPLE / "app/requirements.txt"),
     }
-    start_mirror(servers.lab, images | (others or {}))
+
+
+def serve_images(servers: Servers, others: dict[str, bytes] | None = None) -> None:
+    start_mirror(servers.lab, gallery_images() | (others or {}))
     for host in servers.hosts:
         use_mirror(host)
 
