@@ -149,6 +149,8 @@ def test_user_supplied_text_is_escaped(visit, serve):
     server.mock.cluster["services"][0]["stack"] = XSS_PAYLOAD
     server.mock.cluster["stacks"][0]["name"] = XSS_PAYLOAD
     server.mock.cluster["tasks"][0] |= {"error": XSS_PAYLOAD, "state": "failed"}
+    server.mock.responses["/shoal/v1/cluster/users"][0]["Spec"]["Name"] = XSS_PAYLOAD
+    server.mock.responses["/shoal/v1/volumes/targets"][0]["Repository"] = XSS_PAYLOAD
     page = visit(server.address)
     for path in PAGES:
         navigate(page, path[1:])

@@ -11,6 +11,7 @@ import { stackPath } from "../stacks/history";
 import { productionStacks } from "../stacks/list";
 import { useFetch } from "../ui/data-hooks";
 import { Status } from "../ui/status";
+import { type User, USERS_PATH } from "../users/requests";
 import { ScheduleBackupsButton } from "../volumes/schedule-dialog";
 import { useVolumes } from "../volumes/use-volumes";
 
@@ -131,7 +132,7 @@ function NotificationsStep() {
 }
 
 function TeammatesStep() {
-  const [users] = useFetch<{ Spec: { Name: string } }[]>("/shoal/v1/cluster/users");
+  const [users] = useFetch<User[]>(USERS_PATH);
   const hasTeammates = users?.some(({ Spec }) => Spec.Name !== session.value?.user?.name) ?? false;
   return (
     <Step title="Teammates" text="Give each teammate a role and a token." isDone={hasTeammates}>
