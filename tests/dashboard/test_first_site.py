@@ -207,7 +207,8 @@ def import_env_file(page: Page, text: str) -> None:
     button(page, "Preview").click()
     expect(page.get_by_role("list", name="Changed", exact=True)).to_contain_text("DJANGO_SECRET_KEY")
     button(page, "Save").click()
-    button(page.get_by_role("dialog", name="Apply the variables of gallery"), "Cancel").click()
+    expect(page.get_by_role("dialog", name="Apply the variables of gallery")).to_be_visible()
+    page.keyboard.press("Escape")
 
 
 def deploy_suggested_lines(page: Page, repository: GitRepository) -> str:
@@ -222,8 +223,8 @@ def deploy_suggested_lines(page: Page, repository: GitRepository) -> str:
 
 def wait_for_announcement(sink: NotificationSink, commit: str) -> dict:
     def find_deploy() -> dict | None:
-        bodies = [message["body"] for message in sink.messages() if message["body"]["Type"] == "deployed"]
-        return next((deploy for body in bodies for deploy in body["Deploys"] if deploy["Commit"] == commit), None)
+        deploys = [message["body"]["Deploy"] for message in sink.messages() if message["body"]["Type"] == "deployed"]
+        return next((deploy for deploy in deploys if deploy["Commit"] == commit), None)
 
     return until(find_deploy, "the deploy is announced", timeout=DEPLOY_TIMEOUT_MS / 1000, every=0.5)
 
@@ -286,7 +287,7 @@ def test_browser_takes_a_new_cluster_to_the_gallery_over_https(browser: Browser,
             upload_photo(visit(address))
 
             deploy = wait_for_announcement(sink, repository.git("rev-parse", "HEAD"))
-            assert (deploy["Stack"], deploy["Addresses"]) == ("gallery", [address])
+            assert (deploy["Stack"], deploy["Author"], deploy["Addresses"]) == ("gallery", "n", [address])
 
             wait_for_announcement(sink, deploy_suggested_lines(page, repository))
             wait_for_certificate(page, SECOND_DOMAIN)
