@@ -81,6 +81,7 @@ def repository(tmp_path: Path) -> HttpRepository:
 async def test_project_is_read_from_the_latest_commit(repository: HttpRepository, tmp_path: Path) -> None:
     checkout = await repository.fetch(tmp_path)
     assert checkout.source == RevisionSource(commit=repository.git("rev-parse", "HEAD"), subject="change")
+    assert checkout.author == "n"
     deployment = await load_compose_file(checkout.directory, "deploy/compose.yaml", "shop")
     assert deployment.project["services"] == {
         "web": {

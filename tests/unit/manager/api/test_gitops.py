@@ -63,6 +63,7 @@ class FakeRepository:
         self.builds.append(request)
         body = {"Project": {"services": {"web": self.web}}, "BuildAttempt": request.attempt}
         body["Source"] = {"Commit": self.commit}
+        report(BuildEvent(author="Anna"))
         report(BuildEvent(log=self.log, builds_images=bool(self.build_error)))
         await self.responsive.wait()
         if self.build_error:
@@ -118,6 +119,12 @@ def leader(manager: Api, repository: FakeRepository) -> GitOpsHarness:
 async def enable_sync(manager: Api, **settings: Any) -> None:
     status, response = await manager.call("POST", f"{PATH}/follow", {"URL": URL, **settings})
     assert status == 204, response
+
+
+async def test_build_records_the_author_of_its_commit(manager: Api, leader: GitOpsHarness) -> None:
+    await enable_sync(manager)
+    await leader.poll()
+    assert [build.author for build in leader.stack.builds] == ["Anna"]
 
 
 async def test_each_commit_is_deployed_once(manager: Api, leader: GitOpsHarness, repository: FakeRepository) -> None:
