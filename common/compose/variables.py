@@ -268,9 +268,13 @@ def stored_compose_files(stored: Mapping[str, str]) -> list[str]:
     return files.split(stored.get("COMPOSE_PATH_SEPARATOR") or ":") if files else []
 
 
+def is_variable_name(name: str) -> bool:
+    return len(name) <= MAX_NAME_LENGTH and _NAME.fullmatch(name) is not None
+
+
 def check_variable(name: str, value: str) -> None:
     """Raise InvalidArgument if the variable cannot be stored. The message never contains the value."""
-    if not _NAME.fullmatch(name) or len(name) > MAX_NAME_LENGTH:
+    if not is_variable_name(name):
         raise InvalidArgument(
             f"invalid variable name {name[:MAX_NAME_LENGTH]!r}: use up to {MAX_NAME_LENGTH} letters, digits, _, . and -, "
             "starting with a letter or _"

@@ -97,14 +97,17 @@ def parse_dotenv(
     return variables
 
 
-def split_dotenv(text: str, path: str) -> Iterator[DotenvEntry]:
-    """Yield the variables of `text` without interpolating them. Raises InvalidArgument."""
+def split_dotenv(text: str, path: str, *, quotes_names: bool = True) -> Iterator[DotenvEntry]:
+    """Yield the variables of `text` without interpolating them. Raises InvalidArgument.
+
+    Turn off `quotes_names` if errors are logged: a malformed name can include a value, as in `KEY c2VjcmV0==`.
+    """
     line = 1
     for token in _TOKEN.finditer(text):
         if token["wrong"] and has_ciphertext(text):
             raise InvalidArgument(f"{path} is encrypted with sops: decrypt it with `sops decrypt`")
         if token["wrong"]:
-            raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1])}")
+            raise InvalidArgument(f"{path}, line {line}: {_explain_error(text.splitlines()[line - 1], quotes_names)}")
         if token["name"]:
             yield _read_entry(token, f"{path}, line {line}")
         line += token[0].count("\n")
@@ -130,13 +133,14 @@ def find_required_inputs(text: str) -> dict[str, set[str]]:
     return inputs
 
 
-def _explain_error(line: str) -> str:
+def _explain_error(line: str, quotes_names: bool) -> str:
     """Explain what is wrong with a line, without showing the value, which may be a password."""
     name, equals, _ = line.removeprefix("export ").partition("=")
     if not equals or not name.strip():
         return "expected NAME=VALUE"
     if " " in name.strip():
-        return f"variable name {name.strip()!r} contains a space: expected NAME=VALUE"
+        subject = f"variable name {name.strip()!r}" if quotes_names else "the variable's name"
+        return f"{subject} contains a space: expected NAME=VALUE"
     if invalid := re.search(r"[^\w.\[\]-]", name.strip().partition(":")[0]):
         return f"the variable's name contains {invalid[0]!r}: expected NAME=VALUE"
     return "unbalanced quotes in the value: close the quote, and escape inner quotes as \\' or \\\""

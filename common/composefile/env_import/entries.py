@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from common.compose.variables import LOCAL_ONLY_VARIABLES, MAX_VARIABLES
 from common.composefile.dotenv import DotenvEntry, split_dotenv
@@ -11,9 +11,14 @@ from common.composefile.interpolate import escape_dollars
 from common.errors import InvalidArgument
 
 
-def parse_entries(text: str, label: str, report: ReportNote, *, is_raw: bool, allows_empty: bool) -> list[DotenvEntry]:
+def parse_entries(
+    text: str, label: str, report: ReportNote, *, is_raw: bool, allows_empty: bool, quotes_names: bool = True
+) -> list[DotenvEntry]:
     """Return the file's variables before expansion. `label` names the file in messages. Raises InvalidArgument."""
-    entries = as_literal_entries(_parse_raw_lines(text, label)) if is_raw else [*split_dotenv(text, label)]
+    if is_raw:
+        entries = [*_split_raw_lines(text, label)]
+    else:
+        entries = [*split_dotenv(text, label, quotes_names=quotes_names)]
 
     names = {entry.name for entry in entries}
     for name in sorted(names.intersection(LOCAL_ONLY_VARIABLES)):
@@ -31,14 +36,12 @@ def as_literal_entries(values: Mapping[str, str]) -> list[DotenvEntry]:
     return [DotenvEntry(name, escape_dollars(value), name) for name, value in values.items()]
 
 
-def _parse_raw_lines(text: str, label: str) -> dict[str, str]:
+def _split_raw_lines(text: str, label: str) -> Iterator[DotenvEntry]:
     """Parse a file with `format: raw`, in which quotes and $ are literal."""
-    values = {}
     for number, line in enumerate(text.split("\n"), 1):
         name, equals, value = line.lstrip().removesuffix("\r").partition("=")
         if not line.strip() or name.startswith("#"):
             continue
         if not equals:
             raise InvalidArgument(f"{label}, line {number}: expected NAME=VALUE")
-        values[name] = value
-    return values
+        yield DotenvEntry(name, escape_dollars(value), f"{label}, line {number}")

@@ -12,8 +12,10 @@ import msgspec
 
 from common.compose.variables import (
     MAX_FILE_NAME_LENGTH,
+    MAX_NAME_LENGTH,
     StoredVariables,
     check_env_file_name,
+    is_variable_name,
     plain_key,
     variable_key,
     with_plain_keys,
@@ -128,7 +130,7 @@ def _read_entries(upload: EnvFileUpload, report: ReportNote, *, allows_empty: bo
         raise InvalidArgument(f"cannot read {label}: {error}") from None
 
     entries = parse_entries(
-        text, label, report, is_raw=upload.raw, allows_empty=allows_empty and bool(upload.file_name)
+        text, label, report, is_raw=upload.raw, allows_empty=allows_empty and bool(upload.file_name), quotes_names=False
     )
     if len(entries) > MAX_ENV_UPLOAD_ENTRIES:
         raise InvalidArgument(f"{label} has more than {MAX_ENV_UPLOAD_ENTRIES} assignments: remove the repeated ones")
@@ -138,6 +140,13 @@ def _read_entries(upload: EnvFileUpload, report: ReportNote, *, allows_empty: bo
 
 
 def _expand(entries: Sequence[DotenvEntry], name: str, stored: StoredVariables) -> ImportedFile:
+    """Unlike the command's errors, these are logged, so they identify a line without quoting it."""
+    for entry in entries:
+        if not is_variable_name(entry.name):  # it can be the end of a wrapped value
+            raise InvalidArgument(
+                f"{entry.where}: invalid variable name: use up to {MAX_NAME_LENGTH} letters, digits, _, . and -, "
+                "starting with a letter or _"
+            )
     try:
         return expand_entries(entries, name, stored, shell={})
     except MissingVariableError as error:  # the message of ${NAME:?message} can contain values

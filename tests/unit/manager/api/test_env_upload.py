@@ -74,6 +74,8 @@ _REJECTED = {
     "line 2: unbalanced quotes": b"A=1\nB='hunter2",
     "line 1: the value refers to a variable that is not set": b"A=pa$hunter2",
     "line 2: the value requires a variable": b"A=hunter2\nB=${C:?$A}",
+    "line 1: the variable's name contains a space": b"KEY hunter2==",
+    "line 2: invalid variable name": b"KEY=wrapped\n9hunter2==",
     "not valid UTF-8": b"A=hunter2\xe9",
     "has no variables to store": b"# nothing",
     "text exceeds 1 MiB": b"#" * (MAX_ENV_UPLOAD_SIZE + 1),
