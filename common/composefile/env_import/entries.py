@@ -15,10 +15,7 @@ def parse_entries(
     text: str, label: str, report: ReportNote, *, is_raw: bool, allows_empty: bool, quotes_names: bool = True
 ) -> list[DotenvEntry]:
     """Return the file's variables before expansion. `label` names the file in messages. Raises InvalidArgument."""
-    if is_raw:
-        entries = [*_split_raw_lines(text, label)]
-    else:
-        entries = [*split_dotenv(text, label, quotes_names=quotes_names)]
+    entries = [*_split_raw_lines(text, label)] if is_raw else [*split_dotenv(text, label, quotes_names=quotes_names)]
 
     names = {entry.name for entry in entries}
     for name in sorted(names.intersection(LOCAL_ONLY_VARIABLES)):
