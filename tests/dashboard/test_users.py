@@ -97,8 +97,8 @@ def test_new_user_connects_with_the_shown_commands_until_removed(page: Page, sho
     assert token not in page.content() + page.url + storage + commands + shoald.log.read_text()
     assert not shoald.call_api(ACCESS_PATH)["IsEnabled"]
 
-    shoald.call_api(ACCESS_PATH, "POST", body={})
-    until(lambda: shoald.call_api("/shoal/v1/address")["IsListening"], "the manager listens")
+    result = run_in_new_shell(shoald, tmp_path, f"shoal -H {shoald.url} cluster api enable")
+    assert result.returncode == 0, result.stderr
     result = run_in_new_shell(shoald, tmp_path, commands, stdin=token)
     assert result.returncode == 0, result.stderr
     result = run_in_new_shell(shoald, tmp_path, "shoal --context alice service ls && shoal context show")
