@@ -36,6 +36,7 @@ services:
 class Remote(NamedTuple):
     url: str
     token_file: Path
+    repository: GitRepository
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +60,7 @@ def remote(shoald: Daemon, tmp_path: Path) -> Iterator[Remote]:
         command, cwd=token_file.parent, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
     ) as server:
         try:
-            yield Remote(server.stdout.readline().strip(), token_file)
+            yield Remote(server.stdout.readline().strip(), token_file, repository)
         finally:
             server.terminate()
 
@@ -86,6 +87,7 @@ def list_secrets_of(shoald: Daemon, stack: str) -> list[str]:
 def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remote: Remote) -> None:
     main = page.locator("main")
     page.get_by_label("Repository URL").fill(remote.url)
+    expect_rejected_value(page, "Access token", "", "provide them")
     expect_rejected_value(page, "Access token", "hush-wrong", "rejected the credentials")
     page.get_by_label("Access token").fill(TOKEN)
     expect_rejected_value(page, "Branch", "missing", "not found")
@@ -140,6 +142,8 @@ def test_edits_keep_the_other_settings(page: Page, shoald: Daemon, remote: Remot
     button(section, "Rotate token").click()
     expect_rejected_value(page, "Access token", "hush-new", "rejected the credentials")
     remote.token_file.write_text("hush-new")
+    remote.repository.git("branch", "-D", "next")  # changing the branch needs the new token first
+    remote.repository.git("update-server-info")
     button(dialog, "Save").click()
     for text in ("blog-git-token-2", "next", "restrictions of user ci"):
         expect(section).to_contain_text(text)

@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import { sendJson } from "../api";
+import { ApiError, sendJson } from "../api";
 import { navigate, pageUrl } from "../router";
 import { type FollowSettings, stackPath } from "../stacks/history";
 import { EquivalentCommand } from "../ui/copyable";
@@ -60,13 +60,20 @@ export function BranchDialog({ stack, follow, onClose }: EditProps) {
   );
 }
 
+/** The server has accepted the credentials, without which the branch cannot be changed. */
+function ignoreMissingBranch(error: unknown): void {
+  if (!(error instanceof ApiError && error.field === "Branch")) throw error;
+}
+
 export function CredentialsDialog({ stack, follow, onClose }: EditProps) {
   const [key, setKey] = useState("");
   const [shownSecret, setShownSecret] = useState(chooseSecretName(stack, [follow.Secret ?? ""]));
   useEffect(() => void findFreeSecretName(stack, follow).then(setShownSecret, () => undefined), []);
 
   const submit = async (): Promise<void> => {
-    await inspectRepository(stack, { Settings: { URL: follow.URL }, Expected: follow, Key: key });
+    await inspectRepository(stack, { Settings: { URL: follow.URL }, Expected: follow, Key: key }).catch(
+      ignoreMissingBranch,
+    );
     const secret = await findFreeSecretName(stack, follow);
     await withNewSecret(secret, key, () => updateFollow(stack, { URL: follow.URL, Secret: secret }, follow));
     toast(`${stack} now uses secret ${secret}.`);

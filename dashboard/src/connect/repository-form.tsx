@@ -83,7 +83,7 @@ export function RepositoryForm({ draft, onChange, onInspected }: Props) {
         hint="To deploy several files, list them as in compose.yaml:compose.production.yaml."
       />
       <div class="connect-columns">
-        <TextField {...bind("Name")} label="Stack name" hint="Default: the project's name." />
+        <TextField {...bind("Name")} label="Stack name" hint="The -p option. Default: the project's name." />
         <TextField
           {...bind("User")}
           label="Deploy user"

@@ -170,14 +170,19 @@ class FollowedNameApi(Endpoints):
         events: list[BuildEvent] = []
         await self._daemon.deploy_commit(request, events.append)
         if inspection:
-            _check_checked_out(events)
+            _check_checked_out(events, has_key=bool(repository.key))
         return events
 
 
-def _check_checked_out(events: list[BuildEvent]) -> None:
-    if not any(event.source for event in events):
-        field = next((event.error_field for event in events if event.error_field), "URL")
-        raise InvalidArgument(_join_errors(events), field=field)
+def _check_checked_out(events: list[BuildEvent], *, has_key: bool) -> None:
+    if any(event.source for event in events):
+        return
+    field = next((event.error_field for event in events if event.error_field), "URL")
+    if field == "Key" and not has_key:  # the daemon's advice is for the command line
+        raise InvalidArgument(
+            "the repository requires credentials, or does not exist: provide them, or correct the URL", field=field
+        )
+    raise InvalidArgument(_join_errors(events), field=field)
 
 
 def _join_errors(events: list[BuildEvent]) -> str:
