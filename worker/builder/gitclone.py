@@ -10,6 +10,7 @@ from base64 import b64encode
 from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from common.errors import InvalidArgument, Unsupported
@@ -25,11 +26,20 @@ from common.fs.gitsource import (
 )
 from common.host.oom import mark_expendable
 from worker.builder.base import BuildClient, StaticBuildClient
+from worker.builder.git_redirects import (
+    TRACE_HEADERS,
+    git_auth_header_env,
+    has_auth_header,
+    is_redirect_error,
+    list_server_origins,
+    read_redirect_target,
+)
 from worker.builder.sshmount import serve_ssh_agent
 from worker.images.layout import remove_tree
 
 _COMMAND_TIMEOUT = 600  # seconds
 _LIST_REFS_TIMEOUT = 60  # seconds for the server to list its refs
+_MAX_REDIRECTS = 10
 _SSH_AGENT_ID = "default"
 _HTTP_SCHEMES = ("http", "https")
 # Host keys are not verified because none are known here, so the network path to the repository must be trusted.
@@ -37,6 +47,14 @@ _SSH_COMMAND = (
     "ssh -F /dev/null -o IdentityFile=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o BatchMode=yes"
 )
 ANONYMOUS_CLIENT = StaticBuildClient()
+
+
+class _Remote(NamedTuple):
+    """Holds a repository's URL after redirects, and the output or the error of ls-remote."""
+
+    url: str
+    refs: str = ""
+    failure: str = ""
 
 
 async def clone_git_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
@@ -71,11 +89,12 @@ async def fetch_git_repository(source: GitSource, into: Path, environment: Mappi
     """Check out the repository under `into` and return its directory. Raises InvalidArgument, Unsupported."""
     checkout = into / "part"
     checkout.mkdir()
-    failure, refs = await _run_git(ls_remote_command(source, checkout), environment, _LIST_REFS_TIMEOUT)
-    if not failure and await _run_all(git_fetch_commands(source, checkout, refs, full_history=False), environment):
+    remote = await _list_refs(source, checkout, environment)
+    failure = remote.failure
+    if not failure and await _fetch(source, remote, checkout, environment, full_history=False):
         checkout = into / "whole"
         checkout.mkdir()
-        failure = await _run_all(git_fetch_commands(source, checkout, refs, full_history=True), environment)
+        failure = await _fetch(source, remote, checkout, environment, full_history=True)
     if failure:
         raise InvalidArgument(f"failed to fetch {source.url}: {failure}")
     return checkout
@@ -83,6 +102,10 @@ async def fetch_git_repository(source: GitSource, into: Path, environment: Mappi
 
 async def update_git_checkout(source: GitSource, checkout: Path, environment: Mapping[str, str]) -> bool:
     """Move an unmodified checkout to the source's latest commit, without submodules. After a failure, it must be discarded."""
+    if has_auth_header(environment):
+        remote = await _list_refs(source, checkout, environment)
+        source = source._replace(url=remote.url)
+
     settings = ("gc.autoDetach=false", "maintenance.autoDetach=false", "gc.pruneExpire=now", "gc.reflogExpire=now")
     git = ["git", "-C", str(checkout), *(word for setting in settings for word in ("-c", setting))]
     commands = [
@@ -98,10 +121,10 @@ async def update_git_checkout(source: GitSource, checkout: Path, environment: Ma
 async def resolve_remote_commit(source: GitSource, directory: Path, environment: Mapping[str, str]) -> str:
     """Return the commit that the source's ref points to now. `directory` must be empty. Raises InvalidArgument, Unsupported."""
     reference = source.reference or "HEAD"
-    failure, output = await _run_git(ls_remote_command(source, directory), environment, _LIST_REFS_TIMEOUT)
-    if failure:
-        raise InvalidArgument(f"failed to list the refs of {source.url}: {failure}")
-    refs = [line.partition("\t") for line in output.splitlines()]
+    remote = await _list_refs(source, directory, environment)
+    if remote.failure:
+        raise InvalidArgument(f"failed to list the refs of {source.url}: {remote.failure}")
+    refs = [line.partition("\t") for line in remote.refs.splitlines()]
     commit = next((commit for commit, _, name in refs if name == reference), "")
     if not commit:
         raise InvalidArgument(
@@ -119,6 +142,76 @@ async def read_head_commit(checkout: Path) -> tuple[str, str, str]:
     summary, _, author = output.partition("\n")
     commit, _, subject = summary.strip().partition(" ")
     return commit, subject, author.strip()
+
+
+async def _list_refs(source: GitSource, directory: Path, environment: Mapping[str, str]) -> _Remote:
+    """Run ls-remote, and follow the redirects that git must not follow itself (see git_redirects.py)."""
+    url = source.url
+    for _ in range(_MAX_REDIRECTS):
+        command = ls_remote_command(source._replace(url=url), directory)
+        failure, refs = await _run_git(command, environment, _LIST_REFS_TIMEOUT)
+        if not is_redirect_error(failure):
+            break
+        trace, _ = await _run_git(command, {**environment, **TRACE_HEADERS}, _LIST_REFS_TIMEOUT)
+        url = read_redirect_target(url, trace)
+        if not url:
+            return _Remote(
+                source.url, failure="it redirects to a page that is not a repository: check the URL and the token"
+            )
+    else:
+        return _Remote(source.url, failure="it redirects too many times: check the URL")
+
+    if failure and url != source.url and not url.startswith(list_server_origins(source.url)):
+        failure = (
+            f"it redirects to {url}, which cannot be read without the token: a token is never sent to "
+            "another server, so specify that URL and its token if you trust it"
+        )
+    return _Remote(url, refs, failure)
+
+
+async def _fetch(
+    source: GitSource, remote: _Remote, checkout: Path, environment: Mapping[str, str], *, full_history: bool
+) -> str:
+    """Fill the empty `checkout`, and return the error or ""."""
+    if not has_auth_header(environment):
+        return await _run_all(git_fetch_commands(source, checkout, remote.refs, full_history=full_history), environment)
+
+    located = source._replace(url=remote.url, submodules=False)
+    commands = git_fetch_commands(located, checkout, remote.refs, full_history=full_history)
+    # The URLs of submodules can be relative to the original one.
+    commands.append(["git", "-C", str(checkout), "remote", "set-url", "origin", source.url])
+    failure = await _run_all(commands, environment)
+    if failure or not source.submodules:
+        return failure
+    return await _fetch_submodules(checkout, environment)
+
+
+async def _fetch_submodules(checkout: Path, environment: Mapping[str, str]) -> str:
+    """Fetch one level of submodules at a time, because each can redirect. Return the error or ""."""
+    git = ["git", "-C", str(checkout)]
+    submodule = [*git, "submodule", "-q"]
+    if failure := await _run_all([[*submodule, "init"]], environment):
+        return failure
+
+    commands = []
+    _, entries = await _run_git(
+        [*git, "config", "-z", "--get-regexp", r"^submodule\..*\.url$", "^https?://"], environment
+    )
+    for entry in entries.split("\0")[:-1]:
+        key, _, url = entry.partition("\n")
+        remote = await _list_refs(GitSource(url), checkout, environment)
+        commands.append([*git, "config", key, remote.url])
+    commands.append([*submodule, "update", "--depth", "1"])
+    commands.append([*submodule, "sync"])  # restores the original URLs
+    if failure := await _run_all(commands, environment):
+        return failure
+
+    failure, paths = await _run_git([*submodule, "foreach", r'printf "%s\0" "$sm_path"'], environment)
+    if "\N{REPLACEMENT CHARACTER}" in paths:  # the decoded path could name a link that leaves the checkout
+        return "the path of a submodule is not valid UTF-8"
+    for path in paths.split("\0")[:-1]:
+        failure = failure or await _fetch_submodules(checkout / path, environment)
+    return failure
 
 
 def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
@@ -140,20 +233,13 @@ async def _auth_env(source: GitSource, credentials: str, client: BuildClient) ->
     header = await _header_from_secrets(url.hostname or "", client) or (
         credentials and _basic_auth(credentials.encode())
     )
-    return git_auth_header_env(source, header) if header else {}
-
-
-def git_auth_header_env(source: GitSource, header: str) -> dict[str, str]:
-    """Return the git environment that sends an Authorization header to the repository's host only."""
-    url = urlsplit(source.url)
-    key = f"http.{url.scheme}://{url.netloc}/.extraheader"
-    return {"GIT_CONFIG_COUNT": "1", "GIT_CONFIG_KEY_0": key, "GIT_CONFIG_VALUE_0": f"Authorization: {header}"}
+    return git_auth_header_env(source.url, header) if header else {}
 
 
 def git_auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
     """Return the git environment for a token. `token` may be "USER:TOKEN", since some hosts require a specific user."""
     secret = token.strip()
-    return git_auth_header_env(source, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
+    return git_auth_header_env(source.url, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
 
 
 async def _header_from_secrets(host: str, client: BuildClient) -> str:

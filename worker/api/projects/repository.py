@@ -16,9 +16,9 @@ from common.model import GitOpsSource
 from common.model.stack import RevisionSource
 from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
 from common.text.commits import MAX_AUTHOR_LENGTH, MAX_SUBJECT_LENGTH
-from worker.api.projects.repository_redirects import locate_repository, token_environment
 from worker.builder.gitclone import (
     fetch_git_repository,
+    git_auth_token_env,
     read_head_commit,
     resolve_remote_commit,
     update_git_checkout,
@@ -40,12 +40,8 @@ class Checkout(NamedTuple):
 async def poll_repository(request: PollRepositoryRequest, directory: Path) -> PollRepositoryResponse:
     source = _branch_source(request.follow)
     hosts = _write_known_hosts(request, directory)
-    with _explaining_denied_access(request):
-        if _uses_token(request):
-            commit = (await locate_repository(source, request.key, directory)).commit
-        else:
-            with _git_environment(source, request.key, hosts) as environment:
-                commit = await resolve_remote_commit(source, directory, environment)
+    with _explaining_denied_access(request), _git_environment(source, request.key, hosts) as environment:
+        commit = await resolve_remote_commit(source, directory, environment)
     return PollRepositoryResponse(commit=commit, known_hosts=hosts.read_text())
 
 
@@ -53,14 +49,9 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
     """Check out the latest commit in `directory`, which is empty or holds the result of an earlier call."""
     checkout = directory / "checkout"
     source = _branch_source(request.follow)
-    key = request.key
-    if _uses_token(request):
-        with _explaining_denied_access(request):
-            source, key, _ = await locate_repository(source, key, directory)
-
     with (
         _explaining_denied_access(request),
-        _git_environment(source, key, _write_known_hosts(request, directory)) as environment,
+        _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment,
     ):
         if checkout.exists() and not await update_git_checkout(source, checkout, environment):
             await remove_tree_for_reuse(checkout)
@@ -73,10 +64,6 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
     commit, subject, author = await read_head_commit(checkout)
     head = RevisionSource(commit=commit, subject=subject[:MAX_SUBJECT_LENGTH])
     return Checkout(checkout, head, author[:MAX_AUTHOR_LENGTH])
-
-
-def _uses_token(request: PollRepositoryRequest) -> bool:
-    return bool(request.key) and request.follow.url.startswith(("http://", "https://"))
 
 
 def _branch_source(follow: GitOpsSource) -> GitSource:
@@ -117,7 +104,7 @@ def _explaining_denied_access(request: PollRepositoryRequest) -> Iterator[None]:
 def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
     """Yield the environment in which git can authenticate to the source. An SSH key is kept in a memfd, never on disk."""
     if not uses_ssh(source):
-        yield token_environment(source, key) if key else isolated_git_environment()
+        yield isolated_git_environment() | (git_auth_token_env(source, key) if key else {})
         return
     if not key:
         raise InvalidArgument(
