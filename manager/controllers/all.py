@@ -15,6 +15,7 @@ from manager.controllers.cluster_backups import CaptureBackup, ClusterBackupCont
 from manager.controllers.compose_imports import ComposeImportController
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import ManagerMembershipController
+from manager.controllers.notifications.announcer import DeployAnnouncer
 from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
@@ -50,6 +51,7 @@ def all_controllers(
         ClusterBackupController(context.store, context.vault, capture, daemon.save_cluster_backup),
         AlertRecorder(context),
         AlertNotifier(context, send_notification),
+        DeployAnnouncer(context, send_notification),
         CertificatePlanner(context.store),
         CertificateIssuer(context.store, context.vault),
         PreviewCertificateIssuer(context.store, context.vault),

@@ -2,5 +2,5 @@
 
 On the leader, active_alerts.py tracks the active alerts, which alert_rules.py derives from the findings (manager/findings).
 debounce.py debounces them per receiver, and notifier.py delivers the notifications and records the delivery in the store. Alerts are
-stored in `Receiver.alerts`. The notifier also delivers the successful deploys that announcements.py finds.
+stored in `Receiver.alerts`. announcer.py delivers the successful deploys that announcements.py finds.
 """

@@ -15,7 +15,7 @@ from common.model import Receiver, Revision, Service, Stack
 from common.model.receiver import DEPLOYED_TOPIC
 from common.model.stack import SUCCEEDED, RevisionSource
 from manager.api.web.web import service_urls
-from manager.controllers.notifications.debounce import clear_delivery_error, is_subscribed_to_stack
+from manager.controllers.notifications.debounce import is_subscribed_to_stack
 from manager.controllers.notifications.formatting import DeployAnnouncement
 from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.state.stack_policy import stack_policy
@@ -56,12 +56,16 @@ def find_next_deploy(view: StoreView, receiver: Receiver) -> SuccessfulDeploy | 
 
 
 def mark_deploy_delivered(view: StoreView, receiver: Receiver, deploy: SuccessfulDeploy) -> Receiver:
-    """Record a delivery, and forget the stacks that were removed."""
+    return replace(skip_deploy(view, receiver, deploy), last_success_at=view.now)
+
+
+def skip_deploy(view: StoreView, receiver: Receiver, deploy: SuccessfulDeploy) -> Receiver:
+    """Move the receiver's position past a deploy, and forget the stacks that were removed."""
     if receiver.announced is None:
         return receiver
     announced = {id: number for id, number in receiver.announced.items() if view.get(Stack, id)}
     announced[deploy.stack.id] = deploy.revision.number
-    return clear_delivery_error(replace(receiver, announced=announced, last_success_at=view.now))
+    return replace(receiver, announced=announced)
 
 
 def describe_deploy(view: StoreView, stack: Stack, revision: Revision) -> DeployAnnouncement:

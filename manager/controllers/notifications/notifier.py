@@ -1,4 +1,4 @@
-"""Sends notifications from the leader when alerts fire and resolve, and when deploys succeed.
+"""Sends notifications from the leader when alerts fire and resolve.
 
 Delivery state is kept in the store, so that a new leader neither repeats nor drops notifications. A failed delivery is retried with
 exponential backoff. Each retry includes any changes since the previous attempt.
@@ -16,31 +16,21 @@ import msgspec
 from msgspec.structs import replace
 
 from common.errors import ShoalError
-from common.model import SECOND, Alert, Cluster, Node, Receiver, Stack, Task
+from common.model import SECOND, Alert, Cluster, Node, Receiver, Task
 from common.model.duty import Duty
-from common.model.receiver import DEPLOYED_TOPIC
 from manager.context import Context
 from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.controllers.notifications.alert_rules import alert_resolution_message
-from manager.controllers.notifications.announcements import (
-    SuccessfulDeploy,
-    describe_deploy,
-    find_next_deploy,
-    is_new_success,
-    lacks_position,
-    mark_deploy_delivered,
-    skip_past_deploys,
-)
+from manager.controllers.notifications.announcements import find_next_deploy
 from manager.controllers.notifications.debounce import (
     AlertDebouncer,
-    clear_delivery_error,
     debounce_alerts,
     mark_alerts_delivered,
     mark_delivery_failed,
     pending_alerts,
 )
 from manager.controllers.notifications.destination import NotificationDestination
-from manager.controllers.notifications.formatting import Notification, build_deploy_notification, build_notification
+from manager.controllers.notifications.formatting import Notification, build_notification
 from manager.controllers.runner import Controller
 from manager.findings.finder import SUBJECT_CLASSES
 from manager.state.lookup import node_name
@@ -114,9 +104,9 @@ class AlertRecorder(Controller):
 
 
 class AlertNotifier(Controller):
-    """Sends each receiver's pending alerts in one notification, and each successful deploy in its own. The keys are receiver IDs."""
+    """Sends each receiver's pending alerts in one notification. The keys are receiver IDs."""
 
-    name, kinds, max_concurrent, retry_delays = "notifications", (Receiver, Stack), 16, (5.0, 900.0)
+    name, kinds, max_concurrent, retry_delays = "notifications", (Receiver,), 16, (5.0, 900.0)
     duty = Duty.NOTIFICATION
 
     def __init__(self, context: Context, send: SendNotification) -> None:
@@ -126,56 +116,12 @@ class AlertNotifier(Controller):
         self._next_send_time: dict[str, float] = {}  # the receiver's `after` delay separates notifications
         # Alerts that were sent but not yet recorded in the store, so that a failed commit does not resend them.
         self._unrecorded: dict[str, Mapping[str, Alert]] = {}
-        self._unrecorded_deploys: dict[str, SuccessfulDeploy] = {}  # likewise
-
-    def start(self, view: StoreView) -> Iterable[str]:
-        return [receiver.id for receiver in view.all(Receiver)]
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
-        if is_new_success(change):
-            return [each.id for each in self._store.view().all(Receiver) if DEPLOYED_TOPIC in each.spec.topics]
-        if isinstance(change.after, Receiver) and (change.before is None or lacks_position(change.after)):
-            return (change.after.id,)
         before, after = (isinstance(r, Receiver) and pending_alerts(r) for r in (change.before, change.after))
         return (change.object.id,) if after and not before else ()
 
     async def sync(self, key: str) -> float | None:
-        receiver = self._store.view().get(Receiver, key)
-        if receiver and lacks_position(receiver):
-            await self._update_receiver(key, skip_past_deploys)
-
-        alert_delay = await self._send_alerts(key)
-        has_announced = await self._announce_next_deploy(key)
-        return 0.0 if has_announced else alert_delay
-
-    async def _announce_next_deploy(self, key: str) -> bool:
-        """Deliver one deploy, without the receiver's `after` delay. Return False if none is pending."""
-        view = self._store.view()
-        receiver = view.get(Receiver, key)
-        if receiver is None or receiver.announced is None:
-            self._unrecorded_deploys.pop(key, None)
-            return False
-
-        if key not in self._unrecorded_deploys:
-            deploy = find_next_deploy(view, receiver)
-            if deploy is None:
-                if receiver.error and not pending_alerts(receiver):  # its stack was removed, so no retry would clear it
-                    await update_object(self._store, Receiver, key, clear_delivery_error, leading=True)
-                return False
-            details = describe_deploy(view, deploy.stack, deploy.revision)
-            notification = build_deploy_notification(key, deploy.stack.id, details, *notification_origin(self._context))
-            await self._send(receiver.spec.form, unseal_destination(self._context.vault, receiver), notification)
-            self._unrecorded_deploys[key] = deploy
-
-        await self._update_receiver(key, partial(mark_deploy_delivered, deploy=self._unrecorded_deploys[key]))
-        del self._unrecorded_deploys[key]
-        return True
-
-    async def _update_receiver(self, key: str, edit: Callable[[StoreView, Receiver], Receiver]) -> None:
-        await update_object(self._store, Receiver, key, lambda each: edit(self._store.view(), each), leading=True)
-
-    async def _send_alerts(self, key: str) -> float | None:
-        """Return the seconds until alerts can be sent again, or None if none is pending."""
         receiver, clock = self._store.view().get(Receiver, key), asyncio.get_running_loop().time
         if receiver is None or not (alerts := pending_alerts(receiver)):
             self._unrecorded.pop(key, None)
@@ -189,6 +135,8 @@ class AlertNotifier(Controller):
 
         def record(current: Receiver) -> Receiver:
             delivered = mark_alerts_delivered(current, self._unrecorded[key])
+            if find_next_deploy(self._store.view(), current):  # the error may be its own, so DeployAnnouncer clears it
+                delivered = replace(current, alerts=delivered.alerts)
             return replace(delivered, last_success_at=self._store.view().now)
 
         await update_object(self._store, Receiver, key, record, leading=True)

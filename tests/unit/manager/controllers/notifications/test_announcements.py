@@ -1,5 +1,6 @@
 """Tests which successful deploys reach a receiver, and how they are formatted."""
 
+import asyncio
 import email.policy
 from collections.abc import AsyncIterator
 from typing import Any
@@ -11,20 +12,22 @@ from aiohttp.test_utils import TestClient, TestServer
 from msgspec.structs import replace
 
 from common.errors import NoSpace, Unavailable
-from common.model import EPOCH, Receiver, Revision, Stack, StackSpec
+from common.model import EPOCH, SECOND, Alert, Receiver, Revision, Stack, StackSpec
 from common.model.stack import DEPLOYED, DEPLOYING, FAILED, SUCCEEDED, SUPERSEDED, RevisionSource, StackBuild
 from manager.api.server import create_local_app
 from manager.controllers.notifications import announcements
+from manager.controllers.notifications.announcer import ATTEMPTS_BEFORE_SKIP, DeployAnnouncer
 from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.endpoints import PATH, AlertReceiversApi
 from manager.controllers.notifications.formatting import (
     DeployAnnouncement,
+    Notification,
     build_deploy_notification,
     build_email,
     build_webhook_request,
 )
 from manager.controllers.notifications.notifier import AlertNotifier
-from manager.controllers.runner import run_controllers
+from manager.controllers.runner import ControllerRunner, run_controllers
 from manager.state.stack_policy import StackPolicy
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.manager import manager
@@ -58,7 +61,7 @@ def stored_receiver(api: Api) -> Receiver:
 async def announce_as_new_leader(api: Api) -> list[int]:
     """Return the revisions that a new notifier sends until it is idle."""
     send = AsyncMock()
-    notifier = AlertNotifier(api.context, send)
+    notifier = DeployAnnouncer(api.context, send)
     while await notifier.sync(stored_receiver(api).id) is not None:
         pass
     return [call.args[2].deploy.revision for call in send.call_args_list]
@@ -91,7 +94,7 @@ async def test_preview_is_announced_only_if_named(api: Api, stacks: list[str], e
 async def test_running_notifier_announces_the_deploying_user_or_the_commit_author(api: Api) -> None:
     send = AsyncMock()
     await api.post(PATH, HOOK)
-    async with background_tasks(run_controllers(api.store, lambda: [AlertNotifier(api.context, send)])):
+    async with background_tasks(run_controllers(api.store, lambda: [DeployAnnouncer(api.context, send)])):
         await put_stack(api, SUCCEEDED)
         await eventually(lambda: stored_receiver(api).announced == {"s": 1})
         build = StackBuild(number=1, source=SOURCE, status=DEPLOYED, revision=2, author="Anna")
@@ -116,7 +119,7 @@ async def test_failed_delivery_is_retried_but_a_failed_commit_sends_nothing_agai
     await api.post(PATH, HOOK)
     await put_stack(api, SUCCEEDED)
     send = AsyncMock(side_effect=[Unavailable("timed out"), "ok"])
-    notifier = AlertNotifier(api.context, send)
+    notifier = DeployAnnouncer(api.context, send)
     key = stored_receiver(api).id
 
     with pytest.raises(Unavailable):
@@ -128,6 +131,55 @@ async def test_failed_delivery_is_retried_but_a_failed_commit_sends_nothing_agai
     first, second = (call.args[2] for call in send.call_args_list)
     assert first.id == second.id
     assert await announce_as_new_leader(api) == []
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_alerts_pass_a_failing_announcement(api: Api, monkeypatch: pytest.MonkeyPatch, hangs: bool) -> None:
+    attempted = asyncio.Event()
+
+    async def send(_form: str, _target: NotificationDestination, message: Notification) -> str:
+        if message.type != "deployed":
+            return "ok"
+        attempted.set()
+        if hangs:
+            await asyncio.Event().wait()
+        raise Unavailable("rejected")
+
+    async def deliver_alert(key: str) -> None:
+        alerts = {key: Alert(topic="nodes", text="node is down")}
+        await api.store.commit([PutObject(replace(stored_receiver(api), alerts=alerts))])
+        await eventually(lambda: stored_receiver(api).alerts[key].notified)
+
+    controllers = [AlertNotifier(api.context, send), DeployAnnouncer(api.context, send)]
+    for controller in controllers:
+        monkeypatch.setattr(controller, "retry_delays", (900.0, 900.0))
+    await api.post(PATH, HOOK | {"Topics": ["deployed", "nodes"], "After": SECOND // 10})
+    await put_stack(api, SUCCEEDED)
+    error = "" if hangs else "rejected"
+
+    async with background_tasks(run_controllers(api.store, lambda: controllers)):
+        await eventually(lambda: attempted.is_set() and stored_receiver(api).error == error)
+        await deliver_alert("first")
+        await deliver_alert("second")  # it waits for the receiver's delay
+    assert stored_receiver(api).error == error  # or else the receiver's own alert would flap
+
+
+async def test_rejected_announcement_is_retried_until_a_later_one_waits(api: Api) -> None:
+    await api.post(PATH, HOOK)
+    await put_stack(api, SUCCEEDED)
+    send = AsyncMock(side_effect=Unavailable("rejected"))
+    runner = ControllerRunner(api.store, DeployAnnouncer(api.context, send), lambda *_: None)
+    key = stored_receiver(api).id
+    for _ in range(ATTEMPTS_BEFORE_SKIP + 1):
+        await runner.sync(key)
+    assert (send.call_count, stored_receiver(api).error) == (ATTEMPTS_BEFORE_SKIP + 1, "rejected")
+
+    send.reset_mock(side_effect=True)
+    await put_stack(api, SUCCEEDED, SUCCEEDED)
+    while await runner.sync(key) == 0:
+        pass
+    assert [call.args[2].deploy.revision for call in send.call_args_list] == [2]
+    assert not stored_receiver(api).error
 
 
 async def test_removed_stack_leaves_no_state_and_its_successor_is_announced(api: Api) -> None:
