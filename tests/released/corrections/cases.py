@@ -36,5 +36,6 @@ CORRECTIONS: dict[str, Correction] = {
     "excluded-parent": Correction("Modes and variables in builds", wrong="755 unset", right="750 set"),
     "excluded-file": Correction("BuildKit's results", wrong="code password", right="code"),
     "preview-commit": Correction("Commit of a preview", wrong="rolled back", right="serving"),
+    "redirected-token": Correction("Redirected Git tokens", wrong="anonymous token", right="anonymous"),
     "setup-with-failing-daemon": Correction("Failed setup", wrong="0 Shoal is running", right="1 the daemon exits"),
 }
