@@ -1,6 +1,6 @@
 """Declares the responses about the cluster's volumes."""
 
-from typing import NotRequired, TypedDict
+from typing import TypedDict
 
 from common.responses import Timestamp
 
@@ -71,4 +71,9 @@ class ClusterVolumeJson(VolumePlacementJson):
     Home: str
     Nodes: list[VolumeNodeJson]
     Services: list[str]
-    BackupEntry: NotRequired[ComposeEntryJson | None]  # only with `entries=1`
+
+
+class VolumeWithEntryJson(ClusterVolumeJson):
+    """Describes an item of GET /cluster/volumes?entries=1."""
+
+    BackupEntry: ComposeEntryJson | None

@@ -16,7 +16,13 @@ from common.errors import Conflict, NotFound
 from common.ids import random_object_id
 from common.model import EPOCH, Cluster, Node, Service, Volume, VolumeLoss, VolumePlacement, VolumeSpec, VolumeState
 from common.model.base import EngineSpec
-from common.responses.volumes import ClusterVolumeJson, ComposeEntryJson, VolumeLossJson, VolumePlacementJson
+from common.responses.volumes import (
+    ClusterVolumeJson,
+    ComposeEntryJson,
+    VolumeLossJson,
+    VolumePlacementJson,
+    VolumeWithEntryJson,
+)
 from common.text.sizes import format_size
 from manager.api.base import Endpoints
 from manager.api.serializers import optional_time
@@ -86,8 +92,7 @@ class VolumesApi(Endpoints):
 
         volumes = [_volume_json(view, name, _service_names(view, name)) for name in names]
         if http.query_bool(request, "entries"):
-            for volume in volumes:
-                volume["BackupEntry"] = _find_visible_backup_entry(view, volume["Name"])
+            return http.json_response([_with_backup_entry(view, volume) for volume in volumes])
         return http.json_response(volumes)
 
     async def configure(self, request: web.Request) -> web.Response:
@@ -261,6 +266,10 @@ def _node_name_by_id(view: StoreView, id: str) -> str:
 def _node_state(view: StoreView, id: str) -> str:
     node = view.get(Node, id)
     return node.status.state if node else "removed"
+
+
+def _with_backup_entry(view: StoreView, volume: ClusterVolumeJson) -> VolumeWithEntryJson:
+    return {**volume, "BackupEntry": _find_visible_backup_entry(view, volume["Name"])}
 
 
 def _find_visible_backup_entry(view: StoreView, volume: str) -> ComposeEntryJson | None:
