@@ -16,11 +16,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import Browser, Error, Locator, Page, expect
 
 from examples.lab.host import REPO, Host
 from examples.lab.layout import OUTSIDE
-from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages
+from tests.dashboard.browser import CHROMIUM_FLAGS, PageOpener, checked_pages
 from tests.dashboard.live_node import button, dashboard_url
 from tests.dashboard.private_git import bridge_namespace, private_git_server
 from tests.harness.git_repository import GitRepository
@@ -173,6 +173,20 @@ def wait_for_certificate(page: Page, domain: str) -> None:
     expect(row).to_contain_text(re.compile("healthy.*Pebble"), timeout=DEPLOY_TIMEOUT_MS)
 
 
+def open_site(visit: PageOpener, url: str) -> Page:
+    """Retry until Chromium accepts the certificate, which reaches the proxy shortly after the managers have it."""
+
+    def try_open() -> Page | None:
+        try:
+            return visit(url)
+        except Error as error:
+            if not re.search("ERR_(CERT|SSL)_", error.message):
+                raise
+            return None
+
+    return until(try_open, f"Chromium trusts the certificate of {url}", every=1)
+
+
 def upload_photo(gallery: Page) -> None:
     expect(gallery).to_have_title("Gallery")
     gallery.get_by_label("Title").fill("First photo")
@@ -284,14 +298,14 @@ def test_browser_takes_a_new_cluster_to_the_gallery_over_https(browser: Browser,
             address = connect_repository(page, f"{git_url}/gallery")
             assert address == f"https://{DOMAIN}"
             wait_for_certificate(page, DOMAIN)
-            upload_photo(visit(address))
+            upload_photo(open_site(visit, address))
 
             deploy = wait_for_announcement(sink, repository.git("rev-parse", "HEAD"))
             assert (deploy["Stack"], deploy["Author"], deploy["Addresses"]) == ("gallery", "n", [address])
 
             wait_for_announcement(sink, deploy_suggested_lines(page, repository))
             wait_for_certificate(page, SECOND_DOMAIN)
-            expect(visit(f"https://{SECOND_DOMAIN}").get_by_alt_text("First photo")).to_be_attached()
+            expect(open_site(visit, f"https://{SECOND_DOMAIN}").get_by_alt_text("First photo")).to_be_attached()
             user_token = add_teammate(page)
             check_setup_is_complete(page)
 

@@ -3,14 +3,15 @@ import { services, stacks } from "../live";
 import { findPreview } from "../previews/store";
 import { canManage } from "../session";
 import type { Service } from "../state";
-import { CopyableText } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { SelectField, TextField } from "../ui/field";
+import { LinesToAdd } from "../ui/lines-to-add";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
 import { compareNames } from "../ui/order";
 import { formatRouteLines, hasOnlyProxyPorts, isProxyPort, suggestPort } from "./route-lines";
+import { isOwnDomain } from "./routes";
 
 const SAMPLE_DOMAIN = "shop.example.com";
 const SERVICE_KEY_LABEL = "com.docker.compose.service"; // set if the service's name does not contain its compose key
@@ -56,7 +57,7 @@ function RouteLines({ service, domain }: { service: Service; domain: string }) {
         value={port}
         onInput={setPort}
       />
-      <CopyableText label="Lines to add" text={formatRouteLines(routed, domain, port.trim())} />
+      <LinesToAdd text={formatRouteLines(routed, domain, port.trim())} />
       {hasOnlyProxyPorts(service.ports) && (
         <p class="hint">
           <code>!reset</code> frees the published ports for the proxy. If the same file has <code>ports</code>, delete
@@ -76,7 +77,9 @@ function RouteLines({ service, domain }: { service: Service; domain: string }) {
 export function AddDomainDialog({ onClose }: { onClose: () => void }) {
   const candidates = listRoutableServices().sort((a, b) => compareNames(a.name, b.name));
   const suggested =
-    candidates.find(({ ports }) => ports.some(isProxyPort)) ?? candidates.find(({ ports }) => ports.length);
+    candidates.find(({ ports }) => ports.some(isProxyPort)) ??
+    candidates.find(({ urls }) => urls?.some(isOwnDomain)) ??
+    candidates.find(({ ports }) => ports.length);
   const [selectedId, setSelectedId] = useState(suggested?.id);
   const [domain, setDomain] = useState("");
   const service = candidates.find(({ id }) => id === selectedId) ?? candidates[0];

@@ -46,6 +46,9 @@ export const stripScheme = (url: string): string => url.replace(/^https?:\/\//, 
 /** Returns the route's address for display. */
 export const displayAddress = ({ Shown, URL }: Route): string => stripScheme(Shown ?? URL);
 
+/** Names under localhost can be automatic, and visitors cannot reach them. */
+export const isOwnDomain = (url: string): boolean => !/^https?:\/\/[^/]*\.localhost(:|\/|$)/.test(url);
+
 const hostOf = ({ Address }: Route): string => Address.split("/")[0]!;
 const isLocalDomain = (route: Route): boolean => /\.?(localhost|internal)$/.test(hostOf(route));
 const needsCertificate = (route: Route): boolean =>

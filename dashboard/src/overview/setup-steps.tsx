@@ -3,6 +3,7 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { BACKUPS_PATH } from "../backups/requests";
 import { AddDomainDialog, listRoutableServices } from "../domains/add-dialog";
+import { isOwnDomain } from "../domains/routes";
 import { services } from "../live";
 import { RECEIVERS_PATH } from "../notifications/receivers";
 import { pageUrl } from "../router";
@@ -71,9 +72,6 @@ function VariablesStep({ stack }: { stack: string }) {
     </Step>
   );
 }
-
-/** Names under localhost can be automatic, and visitors cannot reach them. */
-const isOwnDomain = (url: string): boolean => !/^https?:\/\/[^/]*\.localhost(:|\/|$)/.test(url);
 
 function DomainStep() {
   const [isAdding, setAdding] = useState(false);

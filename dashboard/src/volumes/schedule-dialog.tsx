@@ -3,10 +3,10 @@ import { BACKUPS_PATH, type Target } from "../backups/requests";
 import { pageUrl } from "../router";
 import { canCall, canManage } from "../session";
 import { nestLines, yamlString } from "../ui/compose-lines";
-import { CopyableText } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
 import { Dialog } from "../ui/dialog";
 import { SelectField, TextField } from "../ui/field";
+import { LinesToAdd } from "../ui/lines-to-add";
 import { Loading } from "../ui/loading";
 import { Notice } from "../ui/notice";
 import type { ComposeEntry, Volume } from "./cluster";
@@ -24,7 +24,7 @@ function ScheduleLines({ entry, target }: { entry: ComposeEntry; target: string 
   const lines = ["backup:", `  to: ${yamlString(target)}`, "  every: 6h", "  keep: {daily: 7, weekly: 4}"];
   return (
     <>
-      <CopyableText label="Lines to add" text={nestLines(entry.Keys, lines)} />
+      <LinesToAdd text={nestLines(entry.Keys, lines)} />
       <p>Merge the lines into the compose file of {entry.Stack}, then push or deploy it.</p>
     </>
   );
