@@ -212,10 +212,11 @@ def generate_status(cluster):
 def generate_fixed_responses():
     """Return the responses to GET requests that do not depend on the generated cluster, by path."""
     user = {"Name": "ci", "Role": "deploy", "Stacks": ["shop"], "Web": ["*.shop.example.com"]}
+    target = {"Name": "offsite", "Repository": "s3:https://s3.example.com/backups", "Env": [], "Cluster": True}
     manager = {"ID": "node0000", "Name": "host-1", "Host": "tcp://10.0.0.1:2376", "State": "listening", "Reason": ""}
     return {
         "/shoal/v1/cluster/api": {"IsEnabled": True, "Port": 2376, "Managers": [manager]},
-        "/shoal/v1/volumes/targets": [{"Name": "offsite", "Repository": "s3:https://s3.example.com/backups"}],
+        "/shoal/v1/volumes/targets": [target],
         "/shoal/v1/cluster/users": [{"ID": "user0", "CreatedAt": "2026-01-12T09:14:07Z", "Spec": user}],
     }
 
