@@ -14,7 +14,6 @@ export function KeyDialog({ name, onClose }: { name: string; onClose: () => void
   const [key, setKey] = useState("");
   const [error, setError] = useState("");
   const [isStored, setStored] = useState(false);
-  const [dismissals, setDismissals] = useState(0);
   const mustSave = targetsWithUnsavedKey.value.includes(name);
   const command = `${shellCommand(["shoal", "volume", "target", "key", name])} > ${keyFileName(name)}`;
 
@@ -25,8 +24,6 @@ export function KeyDialog({ name, onClose }: { name: string; onClose: () => void
     setKeyUnsaved(name, false);
     onClose();
   };
-  // Browsers close a dialog on a repeated Escape whatever the page does, so each attempt mounts it again.
-  const dismiss = mustSave ? () => setDismissals(dismissals + 1) : onClose;
 
   if (!key && !error) return null;
   if (!key)
@@ -39,7 +36,7 @@ export function KeyDialog({ name, onClose }: { name: string; onClose: () => void
       </Notice>
     );
   return (
-    <Dialog key={dismissals} title={`Save the key of ${name}`} onClose={dismiss}>
+    <Dialog title={`Save the key of ${name}`} onClose={mustSave ? undefined : onClose}>
       <Form action="Done" canSubmit={isStored || !mustSave} submit={finish}>
         <p>
           Store this key and the repository's credentials outside the cluster. If the cluster is lost, the backups

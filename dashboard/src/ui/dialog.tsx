@@ -4,12 +4,13 @@ import { useEffect, useId, useRef } from "preact/hooks";
 
 interface Props {
   title: string;
-  onClose: () => void;
+  /** Called for Escape and the backdrop. Without it, the user cannot dismiss the dialog. */
+  onClose?: (() => void) | undefined;
   children: ComponentChildren;
   wide?: boolean;
 }
 
-/** Renders a modal dialog that is open while mounted. The browser traps focus in it, and Escape closes it. */
+/** Renders a modal dialog that is open while mounted. The browser traps focus in it. */
 export function Dialog({ title, onClose, children, wide = false }: Props) {
   const element = useRef<HTMLDialogElement>(null);
   const heading = useId();
@@ -24,7 +25,11 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
   }, []);
   // The backdrop and the scrollbar both target the dialog itself. Pressing them must not discard a form's input.
   const closeFromBackdrop = ({ target }: MouseEvent): void => {
-    if (target === element.current && !element.current?.querySelector("form")) onClose();
+    if (target === element.current && !element.current?.querySelector("form")) onClose?.();
+  };
+  // Browsers close a dialog on a second Escape, even if the page cancels that.
+  const reopen = (): void => {
+    if (element.current?.isConnected) element.current.showModal();
   };
   return (
     <dialog
@@ -34,8 +39,9 @@ export function Dialog({ title, onClose, children, wide = false }: Props) {
       onCancel={(event) => {
         if (event.target !== element.current) return; // bubbled from a canceled file chooser
         event.preventDefault();
-        onClose();
+        onClose?.();
       }}
+      onClose={reopen}
       onMouseDown={closeFromBackdrop}
     >
       <div class="dialog-body">

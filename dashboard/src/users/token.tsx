@@ -20,20 +20,12 @@ addEventListener("beforeunload", (event) => {
   if (unsavedToken.value) event.preventDefault();
 });
 
-/** Reopens the surrounding dialog, which browsers close on a second Escape even if the page cancels that. */
-function keepDialogOpen(child: HTMLElement | null): void {
-  const dialog = child?.closest("dialog");
-  dialog?.addEventListener("close", () => {
-    if (dialog.isConnected) dialog.showModal();
-  });
-}
-
 export function TokenDialog() {
   if (!unsavedToken.value) return null;
   const { user, issued } = unsavedToken.value;
   return (
-    <Dialog title={`Token for ${user.Name}`} onClose={() => undefined} wide>
-      <p ref={keepDialogOpen}>
+    <Dialog title={`Token for ${user.Name}`} wide>
+      <p>
         This token is shown only once. Send it to {user.Name} securely. It is valid until {issued.Until.slice(0, 10)}.
       </p>
       <CopyableText label="Token" text={issued.Token} />
