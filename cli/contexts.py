@@ -1,7 +1,7 @@
 """Stores the user's contexts (named daemon endpoints) as one JSON file each in the configuration directory.
 
     <dir>/config.json        {"currentContext": "lab"}
-    <dir>/contexts/tls/lab/  ca.pem, cert.pem and key.pem of an imported context, or a user's token
+    <dir>/contexts/tls/lab/  ca.pem, cert.pem and key.pem of an imported context
     <dir>/contexts/lab.json  {"Name": …, "Metadata": {"Description": …}, "Endpoints": {"docker": {"Host": …, "TLS": {…}}}}
 
 The directory is --config, SHOAL_CONFIG or ~/.shoal. The context "default" has no file: it uses the environment or the local
@@ -151,8 +151,6 @@ def save_tls_files(name: str, files: dict[str, bytes]) -> dict[str, str]:
     try:
         os.makedirs(target, mode=0o700, exist_ok=True)
         paths = {key: os.path.join(target, f"{key}.pem") for key in files}
-        if "token" in files:
-            paths["token"] = os.path.join(target, "token")
         for key, path in paths.items():
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
                 file.write(files[key])

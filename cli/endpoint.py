@@ -15,7 +15,6 @@ from cli.api.errors import CliError
 from cli.api.ssh import parse_ssh_destination
 from cli.context_pin import load_pinned_context
 from cli.manager_selection import select_manager
-from common.fs.textfiles import read_text
 from common.text.addresses import split_address
 
 DEFAULT_HOST = "unix:///run/shoal/shoal.sock"
@@ -79,23 +78,8 @@ def _selected_host(options: ConnectionOptions, env: Mapping[str, str]) -> str:
 
 def _read_token(env: Mapping[str, str]) -> str:
     token = env.get("SHOAL_TOKEN", "").strip()
-    if not is_header_safe(token):
+    if not (token.isascii() and token.isprintable()) or " " in token:
         raise CliError("invalid SHOAL_TOKEN: set it to the token that `shoal user create --token` printed")
-    return token
-
-
-def is_header_safe(token: str) -> bool:
-    return token.isascii() and token.isprintable() and " " not in token
-
-
-def _read_context_token(name: str, path: str) -> str:
-    remedy = f"run `shoal context update {name} --docker token=-`"
-    try:
-        token = read_text(path).strip()
-    except (OSError, ValueError):
-        raise CliError(f'cannot read the token of context "{name}" from {path}: {remedy}') from None
-    if not is_header_safe(token):
-        raise CliError(f'context "{name}" has an invalid token: {remedy}')
     return token
 
 
@@ -166,8 +150,6 @@ def context_address_parser(name: str, env: Mapping[str, str] = os.environ) -> Ca
     files = docker.get("TLS") or {}
     tls = TlsConfig(files.get("ca", ""), files.get("cert", ""), files.get("key", ""), not docker.get("SkipTLSVerify"))
     tls.token = "" if tls.cert else token
-    if files.get("token") and not (tls.cert or token):
-        tls.token = _read_context_token(name, files["token"])
     uses_tls = files or docker.get("SkipTLSVerify")
     return lambda address: _check_token_is_used(parse_daemon_address(address, tls if uses_tls else None), token)
 

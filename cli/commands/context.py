@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import getpass
 import os
-import sys
 from typing import Any
 
 import click
@@ -12,7 +10,7 @@ import click
 from cli import contexts
 from cli.api.errors import CliError
 from cli.context_archive import unpack_cli_context
-from cli.endpoint import DEFAULT_HOST, is_header_safe, parse_daemon_address
+from cli.endpoint import DEFAULT_HOST, parse_daemon_address
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option, list_format_option
@@ -20,14 +18,13 @@ from cli.flags.types import OptionValueType
 from cli.flags.usage import as_usage_error
 from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
-from cli.show.files import open_input, read_input_bytes
+from cli.show.files import open_input
 from cli.show.listing import Columns, print_list
 from cli.show.objects import print_objects
-from common.fs.textfiles import decode_text
 from common.notation.fields import parse_bool_field, parse_csv_options
 
 _MAX_IMPORT_SIZE = 4 << 20  # bytes
-_ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "token", "skip-tls-verify", "pin")
+_ENDPOINT_FIELDS = ("from", "host", "ca", "cert", "key", "skip-tls-verify", "pin")
 
 
 EndpointFields = list[tuple[str, str]]
@@ -42,7 +39,7 @@ _ENDPOINT_OPTION = click.option(
     "--docker",
     "endpoint",
     type=OptionValueType("host=…", parse_context_endpoint),
-    help="host=ADDRESS[,host=ADDRESS...,ca=FILE,cert=FILE,key=FILE,token=FILE|-,skip-tls-verify=true,pin=false]",
+    help="host=ADDRESS[,host=ADDRESS...,ca=FILE,cert=FILE,key=FILE,skip-tls-verify=true,pin=false]",
 )
 _DESCRIPTION_OPTION = click.option("--description", help="Description")
 
@@ -135,29 +132,8 @@ def _updated_context(
     files = {key: _resolve_existing_file(fields[key]) for key in ("ca", "cert", "key") if fields.get(key)}
     if files:
         docker["TLS"] = {**docker.get("TLS", {}), **files}
-    if source := fields.get("token"):
-        docker["TLS"] = _store_token(name, docker.get("TLS", {}), source)
     text = context["Metadata"]["Description"] if description is None else description
     return {"Name": name, "Metadata": {"Description": text}, "Endpoints": {"docker": docker}}
-
-
-def _store_token(name: str, files: dict[str, str], source: str) -> dict[str, str]:
-    """Copy a token into the context's directory, and return `files` with its path. Raises CliError."""
-    if files.get("cert"):
-        raise CliError("a context cannot have both a client certificate and a token: create another context")
-    token = _input_token(source).strip()
-    if not (token and is_header_safe(token)):
-        raise CliError("invalid token: use the one from `shoal user create --token` or the dashboard")
-    return files | contexts.save_tls_files(name, {"token": token.encode()})
-
-
-def _input_token(source: str) -> str:
-    if source == "-" and sys.stdin.isatty():
-        return getpass.getpass("Token: ")
-    try:
-        return decode_text(read_input_bytes(os.path.expanduser(source), "a token"))
-    except ValueError as error:
-        raise CliError(f"cannot read the token: {error}") from None
 
 
 def _resolve_existing_file(path: str) -> str:

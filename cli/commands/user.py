@@ -13,7 +13,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.api.urls import object_path, percent_encode
 from cli.context_archive import pack_cli_context
-from cli.escape import echo, escape_control_chars
+from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
 from cli.flags.shared import format_option, list_format_option, quiet_option
@@ -23,18 +23,10 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
-from common.protocol.node_access import REMOTE_ACCESS_PATH
-from common.text.user_context import describe_user_context
 
 if TYPE_CHECKING:
     from common.responses.nodes import AddressJson
-    from common.responses.users import (
-        CredentialJson,
-        IssuedCertificateJson,
-        IssuedTokenJson,
-        RemoteAccessJson,
-        UserJson,
-    )
+    from common.responses.users import CredentialJson, IssuedCertificateJson, IssuedTokenJson, UserJson
 
 _USERS_PATH = "shoal/v1/cluster/users"
 _ROLE_OPTION = click.option("--role", default="", metavar="ROLE", help="Role: admin, deploy, view or metrics")
@@ -87,18 +79,6 @@ def create(
         raise CliError("--role is required: must be admin, deploy, view or metrics")
     request = {"Name": name, "Role": role, "Stacks": [*stacks], **({"Web": [*web]} if web else {})}
     _issue_credential(session.client, f"/{_USERS_PATH}", request, name, **credential)
-    if credential["token"] and role != "metrics" and sys.stdout.isatty():
-        _print_connect_commands(session.client, name)
-
-
-def _print_connect_commands(client: DaemonClient, user: str) -> None:
-    try:
-        access: RemoteAccessJson = client.get(REMOTE_ACCESS_PATH, user=user)
-    except CliError:
-        return  # the user exists, and an older manager lacks this endpoint
-    if any(manager["State"] == "listening" for manager in access["Managers"]):
-        echo("\nTo connect a client, run these commands on the user's machine, and enter the token:\n", err=True)
-        echo(access.get("ConnectCommands", ""), err=True)
 
 
 @click.command(cls=ShoalCommand, usage="NAME", examples=["shoal user renew alice", "shoal user renew ci --token"])
@@ -136,7 +116,7 @@ def _issue_credential(
     key, csr = generate_key_and_csr()
     response: IssuedCertificateJson = client.post(path, {**request, "CSR": csr})
     files = {"ca": response["Roots"].encode(), "cert": response["Certificate"].encode(), "key": key.encode()}
-    _write_context_file(target, pack_cli_context(user, host, describe_user_context(user), files))
+    _write_context_file(target, pack_cli_context(user, host, f"User {user} of a Shoal cluster", files))
     if target != "-":
         print(
             f"Wrote the context for user {user} to {target} (valid until {response['Until'][:10]}). Import it on the user's machine:"

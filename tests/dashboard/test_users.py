@@ -1,7 +1,6 @@
 """Tests the Users page against a real manager, and runs the commands that it shows."""
 
 import os
-import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -49,10 +48,30 @@ def expect_rejected_field(page: Page, label: str, message: str) -> None:
 
 def run_in_new_shell(shoald: Daemon, home: Path, script: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     """Run a script on a teammate's machine, which keeps nothing between shells but its home directory."""
-    script = f'shoal() {{ {sys.executable} -m shoal "$@"; }}\n{script}'
-    command = ["nsenter", f"--net=/run/netns/{shoald.outside}", "sh", "-c", script]
-    env = {"HOME": str(home), "PATH": os.environ["PATH"], "PYTHONPATH": str(REPO)}
+    client = home / "shoal"
+    client.write_text(f'#!/bin/sh\nexec {sys.executable} -m shoal "$@"\n')
+    client.chmod(0o755)
+    command = ["nsenter", f"--net=/run/netns/{shoald.outside}", "bash", "-c", script]
+    env = {"HOME": str(home), "PATH": f"{home}:{os.environ['PATH']}", "PYTHONPATH": str(REPO)}
     return subprocess.run(command, input=stdin, env=env, capture_output=True, text=True, timeout=120, check=False)
+
+
+def connect_client(shoald: Daemon, home: Path, commands: str, token: str) -> Path:
+    """Run the shown commands, check that only their script uses the token, and return that script."""
+    for answer in ("mistyped", token, ""):
+        result = run_in_new_shell(shoald, home, f"{commands} && set", stdin=f"{answer}\n")
+        assert result.returncode == 0, result.stderr
+        assert token not in result.stdout
+
+    (directory,) = (home / ".shoal").iterdir()
+    launcher = directory / "shoal"
+    assert str(launcher) in result.stdout
+    assert (directory / "token").stat().st_mode & 0o777 == 0o600
+
+    result = run_in_new_shell(shoald, home, f"SHOAL_CONTEXT=other {launcher} service ls")
+    assert result.returncode == 0, result.stderr
+    assert "conflicting options" in run_in_new_shell(shoald, home, f"{launcher} --context other service ls").stderr
+    return launcher
 
 
 @contextmanager
@@ -99,10 +118,7 @@ def test_new_user_connects_with_the_shown_commands_until_removed(page: Page, sho
 
     result = run_in_new_shell(shoald, tmp_path, f"shoal -H {shoald.url} cluster api enable")
     assert result.returncode == 0, result.stderr
-    result = run_in_new_shell(shoald, tmp_path, commands, stdin=token)
-    assert result.returncode == 0, result.stderr
-    result = run_in_new_shell(shoald, tmp_path, "shoal --context alice service ls && shoal context show")
-    assert result.stdout.endswith("alice\n"), result.stderr
+    launcher = connect_client(shoald, tmp_path, commands, token)
 
     button(page, "Connect alice").click()
     expect(shown_text(page, "Connect a client")).to_have_text(commands)
@@ -112,12 +128,9 @@ def test_new_user_connects_with_the_shown_commands_until_removed(page: Page, sho
     expect(shown_text(page, "Equivalent command")).to_have_text("shoal user rm alice")
     button(page, "Remove").click()
     expect(page.get_by_text("No users")).to_be_visible()
-    until(lambda: "token" in run_in_new_shell(shoald, tmp_path, "shoal service ls").stderr, "the token is rejected")
+    until(lambda: "token" in run_in_new_shell(shoald, tmp_path, f"{launcher} service ls").stderr, "access ends")
 
-    # In a terminal, the form's command creates the same user and prints the same instructions.
-    command = f"{sys.executable} -m shoal -H {shoald.url} {create_command.removeprefix('shoal')}"
-    result = run_in_new_shell(shoald, tmp_path, f"script -qec {shlex.quote(command)} /dev/null")
-    assert commands in result.stdout
+    run_in_new_shell(shoald, tmp_path, f"SHOAL_HOST={shoald.url} {create_command}")
     assert shoald.call_api(f"{USERS_PATH}/alice")["Spec"] == spec
 
 

@@ -20,7 +20,10 @@ export function ConnectInstructions({ user }: { user: UserSpec }) {
         <p>Have Prometheus send the token as a bearer token to /metrics on each manager.</p>
       ) : (
         <>
-          <p>Have {user.Name} paste these commands into a shell once, and enter the token when asked.</p>
+          <p>
+            Have {user.Name} paste these commands into bash or zsh once. They ask for the token, and create a script
+            that runs <code>shoal</code> for this cluster.
+          </p>
           <CopyableText label="Connect a client" text={access.ConnectCommands ?? ""} />
         </>
       )}

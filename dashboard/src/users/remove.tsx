@@ -19,6 +19,7 @@ export function RemoveUserDialog({ user, onClose }: { user: User; onClose: () =>
     <Dialog title={`Remove ${name}?`} onClose={onClose}>
       <Form action="Remove" danger submit={submit} onCancel={onClose}>
         <p>The user's tokens and certificate stop working immediately. Services that the user deployed keep running.</p>
+        {user.Spec.Role === "deploy" && <p>Stacks that follow a repository as this user stop deploying new commits.</p>}
         {user.Issuer && <p>The user can sign in again unless you also remove their groups at {user.Issuer}.</p>}
         {session.value?.user?.name === name && <Notice tone="warn">You are signed in as {name}.</Notice>}
         <EquivalentCommand lines={[shellCommand(["shoal", "user", "rm", name])]} />

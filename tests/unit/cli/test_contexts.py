@@ -60,36 +60,3 @@ def test_closed_tcp_port_error_mentions_the_listener_and_the_firewall() -> None:
         unused.bind(("127.0.0.1", 0))
         with pytest.raises(ConnectError, match=r"--hosts tcp://.*firewall"):
             DaemonClient(parse_daemon_address(f"127.0.0.1:{unused.getsockname()[1]}")).get("/info")
-
-
-def test_context_keeps_a_private_copy_of_its_token_until_it_is_removed(tmp_path: Path) -> None:
-    source = tmp_path / "token"
-    stored = tmp_path / "shoal/contexts/tls/ours/token"
-    for command, token in (("create", "first"), ("update", "second")):
-        source.write_text(f"{token}\n")
-        assert run_command_line(["context", command, "ours", "--docker", f"host=tcp://h,pin=false,token={source}"]) == 0
-        source.unlink()
-        assert selected_endpoint("ours").tls == TlsConfig(token=token)
-
-    assert stored.stat().st_mode & 0o777 == 0o600
-    assert "second" not in (tmp_path / "shoal/contexts/ours.json").read_text()
-    overridden = resolve_daemon_endpoint(ConnectionOptions(context="ours"), {"SHOAL_TOKEN": "third"})
-    assert overridden.tls == TlsConfig(token="third")
-
-    assert run_command_line(["context", "rm", "ours"]) == 0
-    assert not stored.exists()
-
-
-@pytest.mark.parametrize(
-    ("token", "fields"),
-    [("", ""), ("s3cret\nX: y", ""), ("s3cret", f",cert={__file__}")],
-    ids=["empty", "lines", "certificate"],
-)
-def test_unusable_token_creates_no_context(
-    token: str, fields: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    source = tmp_path / "token"
-    source.write_text(token)
-    assert run_command_line(["context", "create", "ours", "--docker", f"host=tcp://h,token={source}{fields}"]) == 1
-    assert "s3cret" not in capsys.readouterr().err
-    assert not (tmp_path / "shoal/contexts").exists()

@@ -15,8 +15,8 @@ from common.protocol import node_access
 from common.protocol.node_access import REMOTE_ACCESS_PATH
 from common.responses.nodes import AddressJson
 from common.responses.users import ListenerState, ManagerListenerJson, RemoteAccessJson
-from common.text.user_context import format_connect_commands
 from worker.api.cluster.address import ADDRESS_PATH
+from worker.api.cluster.connect_commands import format_connect_commands
 from worker.api.tunnel.pool import NodeTunnelPool, TunnelNotServed
 from worker.membership.manager_api import LocalManagerClient
 

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from common.errors import NotFound, Unavailable
-from common.text.user_context import format_connect_commands
 from worker.api.cluster.remote_access import classify_listener
 from worker.api.tunnel.pool import TunnelNotServed
 
@@ -31,8 +30,3 @@ def test_manager_is_listening_only_if_it_reports_so(report: Any, port: int, stat
     actual_state, actual_reason = classify_listener(report, port)
     assert actual_state == state
     assert reason in actual_reason
-
-
-@pytest.mark.parametrize(("user", "context"), [("alice", "alice"), ("a", "user-a"), ("default", "user-default")])
-def test_connect_commands_use_a_valid_context_name(user: str, context: str) -> None:
-    assert format_connect_commands(user, HOST["Host"], "id", "PEM").endswith(f"shoal context use {context}")
