@@ -162,7 +162,7 @@ def test_older_manager_is_asked_to_upgrade(page: Page) -> None:
     page.route(f"**{ACCESS_PATH}?*", lambda route: route.fulfill(status=404, json={"message": "page not found"}))
     try:
         page.reload()
-        expect(page.get_by_role("region", name="Remote access")).to_contain_text("shoal cluster upgrade")
+        expect(page.get_by_role("region", name="Remote access")).to_contain_text("Upgrade the cluster")
         expect(button(page, "Enable remote access")).to_be_hidden()
     finally:
         page.unroute_all()

@@ -1,5 +1,6 @@
 /** The requests that connect a repository and edit a followed stack. The managers decide which settings are kept. */
 import { ApiError, getJson, sendJson } from "../api";
+import { orAskForUpgrade } from "../older-manager";
 import { canCall } from "../session";
 import { type CommitRole, type FollowSettings, stackPath } from "../stacks/history";
 import { encodeBase64 } from "../ui/base64";
@@ -36,16 +37,8 @@ interface Inspection {
 
 export const canFollow = (): boolean => canCall("POST /shoal/v1/cluster/stacks/{name}/follow");
 
-async function postToCurrentManager<T>(path: string, body: unknown): Promise<T> {
-  try {
-    return await sendJson<T>("POST", path, body);
-  } catch (error) {
-    if (!(error instanceof ApiError)) throw error;
-    // Managers of version 0.6.0 ignore `Settings`, and so find no URL.
-    const isOutdated = error.code === "unknown_endpoint" || error.message.startsWith("invalid git URL '':");
-    if (!isOutdated) throw error;
-    throw new ApiError("The cluster runs an older release. Upgrade it, or use shoal stack follow.", error.status);
-  }
+function postToCurrentManager<T>(path: string, body: unknown): Promise<T> {
+  return orAskForUpgrade(sendJson<T>("POST", path, body));
 }
 
 /** Fetches the repository, and stores nothing. If `stack` is empty, the managers choose it. */

@@ -1,5 +1,6 @@
 /** Adds backup targets with the requests of `shoal volume target add`. */
-import { ApiError, sendJson } from "../api";
+import { sendJson } from "../api";
+import { orAskForUpgrade } from "../older-manager";
 import { BACKUPS_PATH } from "../backups/requests";
 import { blameField } from "../ui/form";
 import { shellCommand } from "../ui/shell";
@@ -19,20 +20,10 @@ interface ParsedCredentials {
   Warnings: string[];
 }
 
-/** Posts to an endpoint that older managers lack. */
-export async function postOrAskForUpgrade<T>(path: string, body: unknown): Promise<T> {
-  try {
-    return await sendJson<T>("POST", path, body);
-  } catch (error) {
-    const isUnknown = error instanceof ApiError && (error.code === "unknown_endpoint" || error.status === 405);
-    if (isUnknown) throw new Error("Nothing was changed. Upgrade the cluster first, or run the equivalent command.");
-    throw error;
-  }
-}
-
 async function parseCredentials({ repository, credentials }: NewTarget): Promise<ParsedCredentials> {
   if (!credentials.trim()) return { Env: [], Warnings: [] };
-  return postOrAskForUpgrade(`${TARGETS_PATH}/credentials`, { Repository: repository, Text: credentials });
+  const body = { Repository: repository, Text: credentials };
+  return orAskForUpgrade(sendJson<ParsedCredentials>("POST", `${TARGETS_PATH}/credentials`, body));
 }
 
 /** Verifies and stores a target, and returns the server's warnings. */

@@ -1,4 +1,5 @@
-import { ApiError, getJson } from "../api";
+import { getJson } from "../api";
+import { orAskForUpgrade } from "../older-manager";
 
 export const USERS_PATH = "/shoal/v1/cluster/users";
 export const REMOTE_ACCESS_PATH = "/shoal/v1/cluster/api";
@@ -39,11 +40,5 @@ export interface RemoteAccess {
 
 /** Fetches the state of the TCP API and, for a user, the commands that connect a client. */
 export async function fetchRemoteAccess(user: string): Promise<RemoteAccess> {
-  try {
-    return await getJson<RemoteAccess>(`${REMOTE_ACCESS_PATH}?${new URLSearchParams({ user })}`);
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404)
-      throw new Error("This manager runs an older release. Run `shoal cluster upgrade` first.");
-    throw error;
-  }
+  return orAskForUpgrade(getJson<RemoteAccess>(`${REMOTE_ACCESS_PATH}?${new URLSearchParams({ user })}`));
 }

@@ -20,5 +20,5 @@ test("a file is sent byte for byte", async () => {
 
 test("an older manager's response asks for an upgrade", async () => {
   vi.stubGlobal("fetch", async () => new Response('{"message": "page not found"}', { status: 404 }));
-  await expect(sendUpload("shop", await readUpload(pasted), true)).rejects.toThrow("upgrade the cluster");
+  await expect(sendUpload("shop", await readUpload(pasted), true)).rejects.toThrow("Upgrade the cluster");
 });

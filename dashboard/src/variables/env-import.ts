@@ -1,5 +1,6 @@
 /** Sends an env file to the managers, which read it as `shoal env import` does. */
-import { ApiError, sendJson } from "../api";
+import { sendJson } from "../api";
+import { orAskForUpgrade } from "../older-manager";
 import { LOCAL_AUTHOR } from "../stacks/history";
 import { FieldError } from "../ui/form";
 import { shellCommand } from "../ui/shell";
@@ -42,14 +43,7 @@ export async function readUpload({ text, file, standsInFor, isRaw }: EnvSource):
 
 export async function sendUpload(stack: string, upload: EnvUpload, isDryRun: boolean): Promise<EnvImportResult> {
   const path = `${variablesPath(stack)}/import?dry-run=${isDryRun}`;
-  try {
-    return await sendJson<EnvImportResult>("POST", path, { ...upload, By: LOCAL_AUTHOR });
-  } catch (error) {
-    if (error instanceof ApiError && error.code === "unknown_endpoint") {
-      throw new Error("A manager runs an older release: upgrade the cluster, or run the command instead.");
-    }
-    throw error;
-  }
+  return orAskForUpgrade(sendJson<EnvImportResult>("POST", path, { ...upload, By: LOCAL_AUTHOR }));
 }
 
 export function importCommand(stack: string, { file, standsInFor }: EnvSource): string {
