@@ -159,7 +159,8 @@ def check_stack_pages(page: Page, role: str) -> None:
     expect_offered(role, "import-env-file-of-shop", button(page, "Import"))
     open_route(page, "stacks/blog/variables")
     expect(page.locator("main h1")).not_to_have_text("shop")
-    expect_offered(role, "list-variables-of-blog", page.get_by_text("SIZE", exact=True))
+    title = page.get_by_role("heading", name="blog", exact=True)  # unlike the variables, it needs no request
+    expect_offered(role, "list-variables-of-blog", title, page.get_by_text("SIZE", exact=True))
     expect_offered(role, "import-env-file-of-blog", button(page, "Import"))
 
 
