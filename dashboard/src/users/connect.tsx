@@ -24,7 +24,9 @@ export function ConnectInstructions({ user }: { user: UserSpec }) {
             Have {user.Name} paste these commands into bash or zsh once. They ask for the token, and create a script
             that runs <code>shoal</code> for this cluster.
           </p>
-          <CopyableText label="Connect a client" text={access.ConnectCommands ?? ""} />
+          <div class="users-commands">
+            <CopyableText label="Connect a client" text={access.ConnectCommands ?? ""} />
+          </div>
         </>
       )}
     </>
