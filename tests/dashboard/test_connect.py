@@ -1,5 +1,6 @@
 """Tests connecting a private repository and editing the followed stack, in Chromium on a real node."""
 
+import json
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ from tests.harness.git_repository import GitRepository
 INITIAL_ROUTE = "connect"  # opened by the `page` fixture
 TOKEN = "hush-token"
 PASSWORD = "hush-$pass'word"
+MULTILINE_KEY = "-----BEGIN KEY-----\nhush\n-----END KEY-----\n"
 FILES = {
     "Dockerfile": "FROM busybox\nRUN echo compiled $((6 * 7)) assets\n",
     "compose.yaml": """name: shop
@@ -95,7 +97,8 @@ def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remo
     expect(main).to_contain_text("Stack shop will also use compose.override.yaml")
     expect(main).to_contain_text("Commits have the admin role")
     expect(main).to_contain_text("changeme")
-    page.get_by_label("PASSWORD", exact=True).fill(PASSWORD)
+    page.get_by_label("PASSWORD", exact=True).fill(f"{PASSWORD}\n")
+    page.get_by_label("SALT", exact=True).fill(MULTILINE_KEY)
 
     button(page, "Back").click()
     submit_field(page, "Compose files", "compose.yaml:production.yaml")
@@ -107,7 +110,9 @@ def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remo
     submit_field(page, "PORT", "8080")
     expect(page.get_by_role("region", name="Build log")).to_contain_text("compiled 42 assets")
     expect(page.get_by_role("region", name="Addresses").get_by_role("link", name="8080")).to_be_visible()
-    assert f"PASSWORD={PASSWORD}" in shoald.shoal("service", "inspect", "--pretty", "shop_web").stdout
+    (service,) = json.loads(shoald.shoal("service", "inspect", "shop_web").stdout)
+    environment = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
+    assert {f"PASSWORD={PASSWORD}", f"SALT={MULTILINE_KEY}"} <= set(environment)
     assert "hush" not in page.evaluate("JSON.stringify([location.href, localStorage, sessionStorage])")
     assert "hush" not in shoald.tail(10_000)
 

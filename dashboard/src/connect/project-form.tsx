@@ -3,7 +3,6 @@ import { navigate, pageUrl } from "../router";
 import { Checkbox } from "../ui/checkbox";
 import { EquivalentCommand } from "../ui/copyable";
 import { useFetch } from "../ui/data-hooks";
-import { TextField } from "../ui/field";
 import { FieldError, Form } from "../ui/form";
 import { Notice } from "../ui/notice";
 import { PropertyList } from "../ui/property-list";
@@ -12,6 +11,7 @@ import { followCommands, variableCommands } from "./commands";
 import { ProjectNotices } from "./project-notices";
 import type { InspectedRepository } from "./repository-form";
 import { type Project, type ProjectVariable, checkFollowUpdate, updateFollow, withNewSecret } from "./requests";
+import { VariableField } from "./variable-field";
 
 type Values = ReadonlyMap<string, string>;
 
@@ -28,12 +28,17 @@ function projectKey(name: string, stored: Variable[]): string {
   return stored.some(({ Name, File }) => Name === name && File) ? `.env:${name}` : name;
 }
 
+/** Drops the newline after a single line, as `shoal env set NAME < FILE` does. A key needs its last one. */
+const trimSingleLine = (value: string): string => value.replace(/^(.*)\n$/, "$1");
+
 function collectValues(
   { project, composeFiles }: InspectedRepository,
   values: Values,
   stored: Variable[],
 ): Record<string, string> {
-  const typed = project.Variables.map(({ Name }) => [projectKey(Name, stored), values.get(Name) ?? ""] as const);
+  const typed = project.Variables.map(
+    ({ Name }) => [projectKey(Name, stored), trimSingleLine(values.get(Name) ?? "")] as const,
+  );
   return Object.fromEntries([["COMPOSE_FILE", composeFiles] as const, ...typed].filter(([, value]) => value));
 }
 
@@ -106,12 +111,11 @@ export function ProjectForm({ repository, values, onChange, onBack }: Props) {
         </div>
       )}
       {project.Variables.map((variable) => (
-        <TextField
+        <VariableField
           key={variable.Name}
-          name={`Set.${variable.Name}`}
-          label={variable.Name}
+          variable={variable.Name}
           hint={describeVariable(variable)}
-          secret={!showsValues}
+          isMasked={!showsValues}
           value={values.get(variable.Name) ?? ""}
           onInput={(value) => onChange(variable.Name, value)}
         />
