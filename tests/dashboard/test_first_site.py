@@ -108,8 +108,10 @@ def click_link(within: Page | Locator, name: str) -> None:
     within.get_by_role("link", name=name, exact=True).first.click()
 
 
-def open_steps(page: Page) -> Locator:
+def open_steps(page: Page, *, has_services: bool = True) -> Locator:
     click_link(page, "Overview")
+    if has_services:
+        click_link(page, "Setup steps")
     return page.get_by_role("region", name="Get started")
 
 
@@ -124,7 +126,7 @@ def select_ca(page: Page, ca: Pebble) -> None:
 
 def add_backup_target(page: Page) -> str:
     """Return the target's key."""
-    click_link(open_steps(page), "Add a backup target")
+    click_link(open_steps(page, has_services=False), "Add a backup target")
     button(page, "Add target").click()
     dialog = page.get_by_role("dialog")
     fill_fields(dialog, {"Name": "offsite", "Repository": "/var/lib/offsite"})
@@ -138,7 +140,7 @@ def add_backup_target(page: Page) -> str:
 
 
 def add_receiver(page: Page, url: str) -> None:
-    click_link(open_steps(page), "Add a receiver")
+    click_link(open_steps(page, has_services=False), "Add a receiver")
     button(page, "Add").click()
     dialog = page.get_by_role("dialog")
     fill_fields(dialog, {"Name": "releases", "URL": url})
@@ -149,7 +151,7 @@ def add_receiver(page: Page, url: str) -> None:
 
 def connect_repository(page: Page, url: str) -> str:
     """Return the address that the page shows after the first deploy."""
-    click_link(open_steps(page), "Connect a repository")
+    click_link(open_steps(page, has_services=False), "Connect a repository")
     fill_fields(page, {"Repository URL": url, "Compose files": COMPOSE_FILES, "Access token": WRONG_GIT_TOKEN})
     button(page, "Continue").click()
     expect(page.get_by_label("Access token", exact=True)).to_have_attribute("aria-invalid", "true")

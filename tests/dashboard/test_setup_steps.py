@@ -1,28 +1,24 @@
 """Tests the overview's setup steps, and the compose lines that they show, against a mock server."""
 
-from datetime import UTC, datetime
-
 import yaml
 from playwright.sync_api import expect
 
 from tests.dashboard.browser import PHONE
 from tests.dashboard.live_node import button
 
-CREATED_AT = "2026-01-01T00:00:00Z"
-
 
 def read_lines(page):
     return page.get_by_role("group", name="Lines to add").locator("pre").inner_text()
 
 
-def test_steps_follow_the_cluster_until_it_is_established(visit, serve):
+def test_steps_appear_on_an_empty_cluster_and_later_on_request(visit, serve):
     server = serve(12)
     mock = server.mock
     web = mock.cluster["services"][0] | {"urls": [], "ports": ["80:8000/tcp"]}
     worker = mock.cluster["services"][1] | {"name": "shop_worker", "stack": "shop"}
     shop = mock.cluster["stacks"][0]
     mock.cluster |= {"services": [], "tasks": [], "stacks": []}
-    mock.responses |= {"/nodes": [{"CreatedAt": CREATED_AT}], f"/services/{web['id']}": {"Spec": {}}}
+    mock.responses |= {f"/services/{web['id']}": {"Spec": {}}}
 
     page = visit(server.address, **PHONE)
     steps = page.get_by_role("region", name="Get started")
@@ -31,9 +27,9 @@ def test_steps_follow_the_cluster_until_it_is_established(visit, serve):
     expect(steps.get_by_role("listitem", name="Application")).not_to_contain_text("done")
     assert page.evaluate("document.documentElement.scrollWidth <= screen.width")
 
-    page.clock.set_fixed_time(datetime(2026, 1, 2, tzinfo=UTC))
     mock.cluster |= {"services": [web, worker], "stacks": [shop]}
     page.reload()
+    page.get_by_role("link", name="Setup steps", exact=True).click()
     expect(steps.get_by_role("listitem", name="Application")).to_contain_text("done")
     button(steps, "Add a domain").click()
     page.get_by_role("textbox", name="Domain").fill("www.example.com")
@@ -50,14 +46,5 @@ def test_steps_follow_the_cluster_until_it_is_established(visit, serve):
     assert yaml.safe_load(read_lines(page))["x-shoal"]["paths"]["./data"]["backup"]["to"] == "offsite"
     page.keyboard.press("Escape")
 
-    page.clock.set_fixed_time(datetime(2026, 1, 9, tzinfo=UTC))
+    page.get_by_role("link", name="Hide setup steps").click()
     expect(steps).to_be_hidden()
-
-
-def test_hidden_steps_stay_hidden(visit, serve):
-    server = serve(12)
-    server.mock.cluster |= {"services": [], "tasks": [], "stacks": []}
-    page = visit(server.address)
-    button(page, "Hide").click()
-    page.reload()
-    expect(page.get_by_text("No services yet")).to_be_visible()

@@ -23,7 +23,7 @@ export function formatRouteLines({ key, ports, hasRoutes }: RoutedService, addre
   const lines = [];
   if (hasOnlyProxyPorts(ports)) lines.push("ports: !reset []");
   lines.push("x-shoal:", "  web:");
-  if (hasRoutes) lines.push("    # keep the existing routes here");
+  if (hasRoutes) lines.push("    # keep the existing routes as list items");
   lines.push(`    - address: ${yamlString(address)}`);
   if (port) lines.push(`      port: ${/^\d+$/.test(port) ? port : yamlString(port)}`);
   return nestLines(["services", key], lines);

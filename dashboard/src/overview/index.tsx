@@ -4,6 +4,7 @@ import { FindingList } from "../findings/list";
 import { clusterFindings, findings, findingsError } from "../findings/store";
 import { connection, healthByService, nodes, currentTasksByService, services } from "../live";
 import { type PageProps, pageUrl } from "../router";
+import { canManage } from "../session";
 import { StackTable, productionStacks } from "../stacks/list";
 import { LoadingPage } from "../ui/loading";
 import { PageHeader } from "../ui/page-header";
@@ -14,7 +15,7 @@ import { NodeCard } from "./node-card";
 import "./overview.css";
 import { groupTasksByNode } from "./task-groups";
 import { RecentDeploys } from "./recent-deploys";
-import { FirstSteps, RemainingSteps } from "./setup";
+import { Setup, SetupLink } from "./setup";
 
 const MAX_STACKS = 8;
 const MAX_NODES_BESIDE_DEPLOYS = 6; // more nodes get the full width
@@ -93,15 +94,20 @@ function StacksAndDeploys() {
   );
 }
 
-export default function Overview(_: PageProps) {
+export default function Overview({ query }: PageProps) {
   if (connection.value.state === "waiting") return <LoadingPage title="Overview" />;
+  const hasServices = services.value.size > 0;
+  const wantsSteps = query.has("steps");
   const cards = nodeCards.value;
   const maxTasks = Math.max(...cards.map((card) => card.tasks.length));
   return (
     <>
-      <PageHeader title="Overview" note={<ClusterCounts />} />
+      <PageHeader title="Overview" note={<ClusterCounts />}>
+        {hasServices && canManage() && <SetupLink isRequested={wantsSteps} />}
+      </PageHeader>
       <ProblemList />
-      {services.value.size ? <ConvergingServices /> : <FirstSteps />}
+      {hasServices && <ConvergingServices />}
+      <Setup isRequested={wantsSteps} />
       <div
         class={
           productionStacks.value.length && cards.length <= MAX_NODES_BESIDE_DEPLOYS
@@ -121,7 +127,6 @@ export default function Overview(_: PageProps) {
           </div>
         </section>
       </div>
-      {services.value.size > 0 && <RemainingSteps />}
       <TaskTooltip />
     </>
   );

@@ -65,7 +65,11 @@ function ApplicationStep({ stack }: { stack: string | undefined }) {
 function VariablesStep({ stack }: { stack: string }) {
   const [variables] = useFetch<unknown[]>(`${stackPath(stack)}/variables`);
   return (
-    <Step title="Variables" text="Store passwords and settings in the cluster." isDone={Boolean(variables?.length)}>
+    <Step
+      title="Variables"
+      text={`Store the passwords and settings of ${stack} in the cluster.`}
+      isDone={Boolean(variables?.length)}
+    >
       <a class="button" href={pageUrl("stacks", stack, "variables")}>
         Import an env file
       </a>
@@ -119,7 +123,7 @@ function NotificationsStep() {
   return (
     <Step
       title="Notifications"
-      text="Receive alerts, and successful deploys if you select the topic “deployed”."
+      text="Add one receiver for alerts, and one with the topic “deployed” for successful deploys."
       isDone={Boolean(receivers?.length)}
     >
       <a class="button" href={pageUrl("notify")}>
