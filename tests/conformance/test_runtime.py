@@ -55,7 +55,8 @@ async def test_created_container_does_not_run_until_started(harness: RuntimeHarn
 
 
 async def test_poststart_hooks_run(harness: RuntimeHarness, tmp_path: Path) -> None:
-    hooks = {"poststart": [{"path": "/bin/touch", "args": ["touch", str(tmp_path / "ran")]}]}
+    # The hook must read its input. If it exits before crun has written the container's state, SIGPIPE kills crun.
+    hooks = {"poststart": [{"path": "/usr/bin/tee", "args": ["tee", str(tmp_path / "ran")]}]}
     await harness.run("c", "sleep", "1000", change=lambda config: config.update(hooks=hooks))
     assert (tmp_path / "ran").exists()
 
