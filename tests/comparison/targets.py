@@ -153,7 +153,7 @@ class Target:
                 self.engine.call_api("/volumes/prune", "POST", filters=filters)
 
     def observe(self, prefix: str) -> Observation | None:
-        """Return the current state, or None if the restore job is running or a container exited while it was read."""
+        """Return the current state, or None if a container is about to exit or exited while it was read."""
         observation = self._observe_services(prefix)
         for container in self._list("/containers/json", prefix, all="1"):
             for mount in container["Mounts"]:
@@ -162,6 +162,8 @@ class Target:
                 continue
             if split_service_name(_service_name(container))[1] == RESTORE_JOB:
                 return None
+            if _service_name(container) not in observation.services:
+                return None  # `up -d` returns before a removed service has stopped
             try:
                 view = read_container(self.engine.call_api(f"/containers/{container['Id']}/json"))
             except (OSError, AssertionError):
