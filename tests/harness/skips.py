@@ -36,6 +36,11 @@ def skip_inapplicable(reason: str) -> NoReturn:
     pytest.skip(_INAPPLICABLE_PREFIX + reason)
 
 
+def inapplicable_case(reason: str):
+    """Return a placeholder for a parameter list that is rightly empty, which would otherwise fail CI."""
+    return pytest.param(None, marks=pytest.mark.skip(reason=_INAPPLICABLE_PREFIX + reason))
+
+
 def _find_missing_requirement(report: Report) -> str | None:
     """Return the reason if the test was skipped because of the machine."""
     if not report.skipped or hasattr(report, "wasxfail"):

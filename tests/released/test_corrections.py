@@ -7,6 +7,7 @@ import os
 
 import pytest
 
+from tests.harness.skips import inapplicable_case
 from tests.released.corrections.cases import CORRECTIONS
 from tests.released.exceptions import KNOWN_BREAKS
 from tests.released.freeze import PREVIOUS_VERSION
@@ -20,7 +21,9 @@ def _select_names() -> list[str]:
     return [name for name, correction in CORRECTIONS.items() if correction.title in titles]
 
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("name", _select_names())]
+NAMES = _select_names() or [inapplicable_case("no new exception is selected")]
+
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("name", NAMES)]
 
 
 def test_previous_release_gives_the_wrong_result(name: str) -> None:
