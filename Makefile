@@ -82,14 +82,14 @@ test-simulations: setup
 
 # Everything that CI runs.
 test-all: test test-remainder
-test-remainder: docs test-simulations test-integration test-dashboard test-wheel test-vm-smoke
+test-remainder: docs test-simulations test-integration test-dashboard test-wheel
 
 # Everything else, including the searches on fresh seeds. It takes several hours, and runs weekly.
 test-release: test-gate test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
 # Blocks a release: one fixed scenario for each promise of the README. As in CI, a skipped test fails.
 test-gate: export CI := true
-test-gate: test-promises test-first-site test-cgroup-v2
+test-gate: test-promises test-first-site test-vm-smoke test-cgroup-v2
 
 test-promises:
 	@packaging/setup databases

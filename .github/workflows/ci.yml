@@ -24,7 +24,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, docs, test-simulations, test-integration, test-dashboard, test-wheel, test-vm-smoke]
+        target: [test, docs, test-simulations, test-integration, test-dashboard, test-wheel]
         debian: [bookworm] # Python 3.11
         include:
           - target: test
