@@ -44,6 +44,7 @@ def test_every_guide_with_code_has_a_test() -> None:
     sources = "".join(path.read_text() for path in REPO.glob("tests/*/test_manual*.py"))
     followed = set(re.findall(r'Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
     followed.add(Path(MOVE_GUIDE).name)  # its test shares the steps with a benchmark
+    followed.add("dashboard.md")  # tests/dashboard/test_first_site.py follows it in a browser
     assert followed == {path.name for path in (REPO / "docs" / "guides").glob("*.md") if "```" in path.read_text()}
 
 
