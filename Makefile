@@ -21,10 +21,14 @@ LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequ
     $(addprefix tests/unit/,scaling manager/api/test_field_policy.py manager/api/test_stack_isolation.py \
     worker/test_project_content_properties.py)
 # The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
-LONG_LABS := $(patsubst %,tests/integration/test_%.py,cluster_access cluster_encryption cluster_host_changes database demo disk_space \
-    failover_offline manual_cluster preview_absent_node preview_isolation remote_containers up_transfer upgrade web_cluster)
-# The tests in tests/released that CI leaves to `make test-released`.
-LONG_RELEASED := $(patsubst %,tests/released/test_%.py,build_upgrade unchanged_images)
+LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
+    autoscale backup_repo_sync backup_series bad_releases cli_mistakes cluster_access cluster_backups cluster_encryption \
+    cluster_host_changes cluster_lock cluster_members cluster_recovery compose_commands compose_parity compose_push data_path \
+    database database_replication demo development_keys development_up disk_space encryption etcd_cluster failover_offline \
+    killed_client lab_scenario lost_tasks manual_cluster preview_absent_node preview_isolation project_paths reboot \
+    remote_containers returning_nodes shared_cache ssh up_cluster up_transfer upgrade web_cluster)
+# The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.
+LONG_RELEASED := $(patsubst %,tests/released/test_%.py,0_3_0 0_4_0 0_5_0 build_upgrade unchanged_images)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
