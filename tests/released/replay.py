@@ -43,4 +43,5 @@ def replay_guides(version: str, arguments: Sequence[str]) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(max(replay_guides(version, sys.argv[2:]) for version in sys.argv[1:2] or COMMITS))
+    exit_codes = [replay_guides(version, sys.argv[2:]) for version in sys.argv[1:2] or COMMITS]
+    sys.exit(any(exit_codes))
