@@ -84,6 +84,9 @@ test: setup
 test-simulations: setup
 	$(GUARDED_PYTEST) -n 2 $(PARALLEL) $(LONG_TESTS)
 
+# A missing program or kernel feature fails these targets on any machine: see tests/harness/skips.py.
+test-all test-remainder test-gate test-release: export CI := true
+
 # Everything that CI runs.
 test-all: test test-remainder
 test-remainder: docs test-simulations test-integration test-dashboard test-wheel
@@ -91,9 +94,9 @@ test-remainder: docs test-simulations test-integration test-dashboard test-wheel
 # Everything else, including the searches on fresh seeds. It takes several hours, and runs weekly.
 test-release: test-gate test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
 
-# Blocks a release: one fixed scenario for each promise of the README. As in CI, a skipped test fails.
-test-gate: export CI := true
-test-gate: test-promises test-first-site test-vm-smoke test-cgroup-v2
+# Blocks a release: one fixed scenario for each promise of the README. None may be skipped.
+test-gate: export SHOAL_RELEASE_GATE := true
+test-gate: test-first-site test-promises test-vm-smoke test-cgroup-v2
 
 test-promises:
 	@packaging/setup databases

@@ -1,4 +1,6 @@
-"""Makes skipped tests visible. In CI and the release gate, a skip is a failure unless `ALLOWED_SKIPS` has its reason.
+"""Makes skipped tests visible. In CI, a skip is a failure unless `ALLOWED_SKIPS` has its reason.
+
+The release gate allows none of those either, because it has only one scenario for each promise.
 
 A case that cannot run on any machine, such as a test of reflinks on ext4, calls `skip_inapplicable` instead.
 """
@@ -19,12 +21,14 @@ ALLOWED_SKIPS = {
     "the kernel has no btrfs",
     "the kernel has no xfs",
     "the kernel cannot report changes on this file system",
+    "file-backed EROFS mounts require Linux 6.12",  # Debian 12 has 6.1
     "needs the Docker CLI 23 or newer",  # Debian 12 has 20.10
     "needs HAProxy 2",  # `make test-haproxy` runs the other version
     "needs HAProxy 3",
 }
 
 _CI_VARIABLES = ("CI", "SHOAL_CI_RUN")
+GATE_VARIABLE = "SHOAL_RELEASE_GATE"
 _INAPPLICABLE_PREFIX = "not applicable: "
 
 Report = pytest.TestReport | pytest.CollectReport
@@ -51,26 +55,33 @@ def _find_missing_requirement(report: Report) -> str | None:
     return reason
 
 
-def _fail_unlisted_skip(report: Report) -> None:
-    reason = _find_missing_requirement(report)
-    if reason is None or reason in ALLOWED_SKIPS:
-        return
+def _is_skip_allowed(reason: str) -> bool:
+    if os.environ.get(GATE_VARIABLE):
+        return False
     if any(map(os.environ.get, _CI_VARIABLES)):
-        report.outcome = "failed"
-        report.longrepr = f"CI must not skip this test: {reason}\nProvide what it needs, or see tests/harness/skips.py."
+        return reason in ALLOWED_SKIPS
+    return True
+
+
+def _fail_forbidden_skip(report: Report) -> None:
+    reason = _find_missing_requirement(report)
+    if reason is None or _is_skip_allowed(reason):
+        return
+    report.outcome = "failed"
+    report.longrepr = f"This test must not be skipped: {reason}\nProvide what it needs, or see tests/harness/skips.py."
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport():
     report = yield
-    _fail_unlisted_skip(report)
+    _fail_forbidden_skip(report)
     return report
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_make_collect_report():
     report = yield
-    _fail_unlisted_skip(report)
+    _fail_forbidden_skip(report)
     return report
 
 

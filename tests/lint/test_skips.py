@@ -41,13 +41,23 @@ def run_cases(directory: Path, **variables: str) -> subprocess.CompletedProcess[
     )
 
 
+def list_failures(result: subprocess.CompletedProcess[str]) -> list[str]:
+    return sorted(re.findall(r"^(?:FAILED|ERROR) (?:\S+::)?(\w+)", result.stdout, re.MULTILINE))
+
+
 def test_unlisted_skips_fail_in_ci(tmp_path: Path) -> None:
     result = run_cases(tmp_path, CI="true")
 
-    failed = re.findall(r"^(?:FAILED|ERROR) (?:\S+::)?(\w+)", result.stdout, re.MULTILINE)
     assert result.returncode == 1
-    assert sorted(failed) == ["test_call", "test_fixture", "test_marker", "test_module"]
+    assert list_failures(result) == ["test_call", "test_fixture", "test_marker", "test_module"]
     assert "1 skipped: cgroup v1 is not mounted" in result.stdout
+
+
+def test_listed_skips_fail_in_the_gate(tmp_path: Path) -> None:
+    result = run_cases(tmp_path, SHOAL_RELEASE_GATE="true")
+
+    assert result.returncode == 1
+    assert list_failures(result) == ["test_allowed", "test_call", "test_fixture", "test_marker", "test_module"]
 
 
 def test_skips_are_only_listed_outside_ci(tmp_path: Path) -> None:

@@ -12,12 +12,13 @@ from examples.lab.vms.accelerator import EMULATION_KERNEL_ARGS
 from examples.lab.vms.files import VmImage
 from examples.lab.vms.image import CACHE, write_initramfs
 from tests.harness.machine import run
+from tests.harness.skips import GATE_VARIABLE
 
 _SUITE = "trixie"
 _KERNEL = "linux-image-amd64"  # the cloud kernel has no 9p
 _DRIVERS = ("virtio_pci", "virtio_blk", "ext4", "9pnet_virtio", "9p", "overlay")
 _SHARED_DIRECTORIES = ("/etc", "/usr", str(REPO))
-_INHERITED_VARIABLES = ("PATH", "GOMAXPROCS", "SSL_CERT_FILE")
+_INHERITED_VARIABLES = ("PATH", "GOMAXPROCS", "SSL_CERT_FILE", GATE_VARIABLE)
 _STEP_TIMEOUT = 1800  # seconds
 
 
