@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
+from tests.harness.bundles import RUNTIMES, RuntimeHarness, read_all, runtime_harness
 from tests.harness.wait import eventually
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.execs import ExecProcess
@@ -24,7 +24,7 @@ SCRIPTS = [
 ]
 
 
-@pytest.fixture(params=installed_runtimes())
+@pytest.fixture(params=RUNTIMES)
 async def harness(request: pytest.FixtureRequest) -> AsyncIterator[RuntimeHarness]:
     async with runtime_harness(request.param) as instance:
         yield instance

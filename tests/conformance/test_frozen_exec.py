@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from common.errors import Conflict, ShoalError
-from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
+from tests.harness.bundles import RUNTIMES, RuntimeHarness, read_all, runtime_harness
 from tests.harness.wait import eventually
 from worker.engine.lifecycle import stopping
 from worker.engine.lifecycle.freezer import (
@@ -25,7 +25,7 @@ from worker.runtime.base import ExecSpec
 from worker.runtime.cgroups import Cgroup
 
 
-@pytest.fixture(params=installed_runtimes())
+@pytest.fixture(params=RUNTIMES)
 async def harness(request: pytest.FixtureRequest) -> AsyncIterator[RuntimeHarness]:
     async with runtime_harness(request.param) as instance:
         yield instance

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from common.errors import Conflict, NotFound, ShoalError
-from tests.harness.bundles import RuntimeHarness, installed_runtimes, read_all, runtime_harness
+from tests.harness.bundles import RUNTIMES, RuntimeHarness, read_all, runtime_harness
 from tests.harness.machine import cgroup_directories
 from tests.harness.wait import eventually
 from worker.runtime.base import ExitStatus
@@ -19,7 +19,7 @@ from worker.runtime.conmon import ConmonRuntime
 from worker.runtime.layout import OciBundleLayout
 from worker.runtime.start_errors import CommandStartFailed
 
-pytestmark = pytest.mark.parametrize("harness", installed_runtimes(), indirect=True)
+pytestmark = pytest.mark.parametrize("harness", RUNTIMES, indirect=True)
 # Waits for the terminal size, because conmon applies a resize asynchronously.
 WAIT_FOR_TTY_SIZE = 'until [ "$(stty size 2>&1)" = "{}" ]; do sleep 0.01; done; echo sized $(tty)'
 

@@ -13,10 +13,14 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from common.settings import DaemonSettings
 from tests.harness.images import busybox_layer
 from worker.runtime.base import ContainerLaunchSpec, ExecSpec, StdioStreams
 from worker.runtime.conmon import ConmonRuntime
+
+RUNTIMES = [pytest.param(name, marks=pytest.mark.needs(name)) for name in ("crun", "runc")]
 
 _TMPFS = Path("/dev/shm")
 _NAMESPACES = ("pid", "ipc", "uts", "mount", "network", "cgroup")
@@ -136,9 +140,3 @@ async def read_all(streams: StdioStreams) -> dict[int, bytes]:
     while (chunk := await streams.read()) is not None:
         output[chunk[0]] += chunk[1]
     return output
-
-
-@cache
-def installed_runtimes() -> list[str]:
-    """Return the installed OCI runtimes."""
-    return [name for name in ("crun", "runc") if shutil.which(name)]
