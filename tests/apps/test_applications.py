@@ -75,6 +75,12 @@ def list_volumes(lab: ClusterLab) -> list[dict]:
     return [volume for volume in call_host_api(lab.hosts[0], "/shoal/v1/cluster/volumes") if volume.get("Wanted")]
 
 
+def list_primary_volumes(observer: Host, node: str) -> list[str]:
+    """Return the names of the replicated volumes whose primary is on `node`."""
+    volumes = call_host_api(observer, "/shoal/v1/cluster/volumes")
+    return [volume["Name"] for volume in volumes if volume.get("Wanted") and volume["Home"] == node]
+
+
 def wait_for_replication(lab: ClusterLab) -> None:
     """Wait until all writes so far are replicated, because a failover loses later ones."""
     now = datetime.now(UTC)
@@ -135,11 +141,20 @@ def test_short_partition(lab: ClusterLab, apps: list[Application], node: str) ->
 
 @pytest.mark.parametrize("node", NODES)
 def test_power_failure(lab: ClusterLab, apps: list[Application], node: str) -> None:
-    avoid_host(lab, apps, node)
+    observer = avoid_host(lab, apps, node)
     wait_for_replication(lab)
+    if not list_primary_volumes(observer, node):
+        observer.shoal("volume", "move", list_volumes(lab)[0]["Name"], node, timeout=RECOVERY_TIMEOUT)
+        run_for_each(apps, Application.check_works)
+        wait_for_replication(lab)
+    assert list_primary_volumes(observer, node)
+
     lab.host(node).kill()
     try:
         run_for_each(apps, Application.check_works)
+        lab.cluster.until(
+            lambda: not list_primary_volumes(observer, node), "all volumes have failed over", timeout=RECOVERY_TIMEOUT
+        )
     finally:
         lab.host(node).start()
         lab.cluster.until_ready()
