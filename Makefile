@@ -98,12 +98,14 @@ test-release: test-gate test-host-profiles test-platforms test-labs test-aging t
 test-gate: export SHOAL_RELEASE_GATE := true
 test-gate: test-first-site test-promises test-vm-smoke test-cgroup-v2
 
+# A scenario gets longer than other tests before it counts as hung, because it may have to build an image first.
 test-promises:
 	@packaging/setup databases
 	@packaging/setup apps
 	packaging/peer
 	packaging/peer sid
-	APPS="django wordpress php" $(PYTEST) -n 3 $(PARALLEL) --durations 20 $$(grep '^tests/' tests/gate.txt)
+	APPS="django wordpress php" $(GUARDED_PYTEST) -o faulthandler_timeout=2700 -n 3 $(PARALLEL) --durations 20 \
+	    $$(grep '^tests/' tests/gate.txt)
 
 # Playwright cannot share a process with asynchronous tests.
 FIRST_SITE_TEST := tests/dashboard/test_first_site.py

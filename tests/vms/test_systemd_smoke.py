@@ -1,4 +1,4 @@
-"""The wheel works on the kind of host that users have: Debian 13 with systemd and cgroup v2. This is the one VM test that CI runs."""
+"""The wheel works on the kind of host that users have: Debian 13 with systemd and cgroup v2. The gate runs this test."""
 
 from pathlib import Path
 
