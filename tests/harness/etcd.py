@@ -18,6 +18,7 @@ from typing import Any
 from urllib.error import HTTPError
 
 from tests.harness.ports import free_port
+from tests.harness.signals import pause_process
 from tests.harness.wait import until
 
 _TMPFS = Path("/dev/shm")
@@ -60,7 +61,7 @@ class EtcdMember:
 
     def pause(self) -> None:
         assert self.process is not None
-        self.process.send_signal(signal.SIGSTOP)
+        pause_process(self.process.pid)
 
     def resume(self) -> None:
         assert self.process is not None

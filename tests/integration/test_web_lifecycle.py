@@ -20,6 +20,7 @@ from cryptography.x509.oid import NameOID
 from common.aio import supervise
 from common.identity.x509_utils import certificate_builder, private_key_to_pem, sign_certificate
 from common.model import Certificate, NodeDescription, WebRoute
+from tests.harness.signals import pause_process
 from tests.harness.wait import eventually
 from tests.harness.webproxy import (
     LOOPBACK_ADDRESS,
@@ -376,7 +377,7 @@ async def restart_during_stall(testbed: ProxyTestbed, monkeypatch: pytest.Monkey
     pid = testbed.proxy.processes.pid
     monkeypatch.setattr(HAProxyClient.request, "__defaults__", (1.0,))
     monkeypatch.setattr(HAProxyClient.get_pid, "__defaults__", (1.0,))
-    os.kill(pid, signal.SIGSTOP)
+    pause_process(pid)
     try:
         testbed.restart()
         await testbed.set_services(service("s1", SHOP_ROUTE, tasks=TASK_ADDRESSES[1:2]), confirmed=False)
