@@ -4,9 +4,9 @@ import pytest
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
-from common.model import Deployment, Service, Stack, TaskState
+from common.model import Deployment, Network, Service, Stack, TaskState
 from manager.loops.services.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
-from manager.stacks.deploys.planner import plan_deploy, plan_one_off
+from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.rerun import start_service
@@ -45,6 +45,19 @@ def test_one_off_runs_next_to_the_data_without_the_names_of_its_service(cluster:
     assert cluster.tasks(job.id)[0].node_id == cluster.running(web.id)[0].node_id
     assert [network.aliases for network in job.spec.task_template.networks] == [[]]
     assert (cluster.service(web.id), [*cluster.view.all(Stack)]) == (web, stacks)
+
+
+def test_one_off_warns_that_it_keeps_a_network_with_other_settings(cluster: Simulation) -> None:
+    def plan_command(network: dict) -> PlannedDeploy:
+        deployment = Deployment(project={**PROJECT, "networks": {"default": network}}, only=["web"])
+        return plan_one_off(cluster.view, prepare_deployment("shop", deployment), VAULT, OneOffOptions("a", False))
+
+    assert plan_command({}).plan.notes == []
+
+    planned = plan_command({"internal": True})
+    [note] = planned.plan.notes
+    assert note.startswith("network shop_default differs from your file (Internal false → true)")
+    assert not any(isinstance(change.object, Network) for change in planned.changes)
 
 
 @pytest.mark.parametrize("detach", [False, True])

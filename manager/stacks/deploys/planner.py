@@ -34,7 +34,7 @@ from manager.stacks.deploys.rollback import (
 )
 from manager.stacks.history.serving import find_service_sources
 from manager.stacks.networks.local_networks import with_local_networks
-from manager.stacks.networks.networks import plan_network
+from manager.stacks.networks.networks import describe_outdated_networks, plan_network
 from manager.stacks.networks.replaced_networks import find_blocked_replacements, leave_replaced_networks
 from manager.stacks.paths.bind_mounts import keep_services_with_bind_mounts
 from manager.stacks.paths.former_files import release_redeployed_files
@@ -234,7 +234,8 @@ def plan_one_off(view: StoreView, prepared: PreparedDeployment, vault: Vault, op
         raise DeployRejected(planner.errors)
     stack = find_stack(view, prepared.name)
     revision = stack.current_revision.number if stack else 0
-    plan = DeployPlan(name=prepared.name, revision=revision, changed=True, steps=planner.steps, notes=[])
+    notes = [*describe_outdated_networks(view, prepared.translated.networks.values())]
+    plan = DeployPlan(name=prepared.name, revision=revision, changed=True, steps=planner.steps, notes=notes)
     return PlannedDeploy(plan, planner.changes)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -66,6 +67,20 @@ def plan_network(
     return ObjectDeployPlan(replace(step, action="update", fields=fields), (PutObject(updated),))
 
 
+def describe_outdated_networks(view: StoreView, requests: Iterable[dict[str, Any]]) -> Iterator[str]:
+    """Yield a warning for each existing network whose settings differ from its request."""
+    for request in requests:
+        spec = convert_json_object(request, NetworkSpec)
+        for existing in view.find(Network, "name", spec.name):
+            if "Attachable" not in request:
+                spec = replace(spec, attachable=existing.spec.attachable)
+            if changed := _diff_settings(cluster_settings(view), existing.spec, spec):
+                yield (
+                    f"network {spec.name} differs from your file ({_format_changes(changed)}), and is not updated: "
+                    "run `shoal plan` to see how to apply that"
+                )
+
+
 def _create_network(view: StoreView, id: str, spec: NetworkSpec) -> PutObject:
     spec = with_network_defaults(cluster_settings(view), spec)
     check_network(view, spec)
@@ -88,12 +103,16 @@ def _check_same_settings(cluster: Cluster, path: str, existing: NetworkSpec, req
             "`shoal swarm update --data-path-encryption=on`, choose another name or remove the stack first",
         )
     if changed := _diff_settings(cluster, existing, requested):
-        summary = ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changed)
+        summary = _format_changes(changed)
         raise ComposeError(
             path,
             f"network {existing.name} already exists with different settings ({summary}) that cannot be changed in "
             "place: choose another name or remove the stack first",
         )
+
+
+def _format_changes(changes: list[FieldChange]) -> str:
+    return ", ".join(f"{field.name} {field.old or 'none'} → {field.new or 'none'}" for field in changes)
 
 
 def _diff_settings(cluster: Cluster, existing: NetworkSpec, requested: NetworkSpec) -> list[FieldChange]:
