@@ -222,6 +222,14 @@ def network_in_use_is_kept(check: Check, node: NodeHistory) -> bool:
     return "must be recreated for its new settings" in node.result.output
 
 
+def run_keeps_network(check: Check, node: NodeHistory) -> bool:
+    """Compose tries to recreate the network, and fails because the project's containers use it."""
+    has_warned = any(
+        line.startswith("network ") and "is not updated" in line for line in node.result.output.splitlines()
+    )
+    return node.command.verb == "run" and has_warned and "has active endpoints" in node.docker_result.output
+
+
 def old_tasks_outlive_failed_pull(check: Check, node: NodeHistory) -> bool:
     """Swarm stops them, and starts the new image once it appears. The node must do that at the service's next deploy."""
     if check.service not in node.now.outdated:
@@ -358,6 +366,7 @@ DIFFERENCES = (
         "unless anything outside the deploy uses it",
         diverges=True,
     ),
+    Difference(run_keeps_network, ("exit code",), "compose-commands.md", "It never changes an existing network"),
     Difference(files_wait_for_deploy, ("files",), "project-paths.md", "Only a deploy or a rollback delivers files."),
     Difference(
         other_files_need_confirmation,
