@@ -42,7 +42,7 @@ def describe_host(host: Host) -> str:
     scripts = (
         "nft -s list ruleset",
         "ip -o link | cut -d : -f 2",
-        "cut -d ' ' -f 5 /proc/self/mountinfo",
+        "cut -d ' ' -f 5 /proc/self/mountinfo | grep -v ^/dev/shm/",  # a host inherits those of other tests' daemons
         "ls -A /opt /usr/local/bin /etc/systemd/system /etc/needrestart/conf.d",
         "ps -eo args | grep -E '[/]run/shoal|[h]ttpd|[w]ireguard' || true",
     )
