@@ -19,6 +19,8 @@ pytestmark = pytest.mark.slow
 # After a distribution upgrade, the packages are in the directory of a Python version that no longer exists.
 REPLACE_PYTHON = "cd /opt/shoal/current/lib; mv python3* python3.0"
 EXT4_DATA_DIRECTORY = "mkfs.ext4 -q /tmp/data.img 8g; umount /var/lib/shoal; mount -o loop /tmp/data.img /var/lib/shoal"
+# A host inherits these from the machine when it boots, and loses them when those tests end.
+OTHER_TESTS_MOUNTS = "^/(dev/shm|run/netns|var/tmp)/"
 
 
 def wait_for_three_managers(servers: Servers) -> None:
@@ -42,7 +44,7 @@ def describe_host(host: Host) -> str:
     scripts = (
         "nft -s list ruleset",
         "ip -o link | cut -d : -f 2",
-        "cut -d ' ' -f 5 /proc/self/mountinfo | grep -v ^/dev/shm/",  # a host inherits those of other tests' daemons
+        f"cut -d ' ' -f 5 /proc/self/mountinfo | grep -Ev '{OTHER_TESTS_MOUNTS}'",
         "ls -A /opt /usr/local/bin /etc/systemd/system /etc/needrestart/conf.d",
         "ps -eo args | grep -E '[/]run/shoal|[h]ttpd|[w]ireguard' || true",
     )
