@@ -217,6 +217,15 @@ def namespace_is_rejoined(check: Check, node: NodeHistory) -> bool:
     return set(check.docker) < set(check.shoal)
 
 
+def stopped_sharer_is_not_restarted(check: Check, node: NodeHistory) -> bool:
+    """Compose also starts the stopped containers that share a namespace with a restarted one."""
+    command = node.command
+    if command.verb != "restart" or check.service in command.selected or check.service in node.before.running:
+        return False
+    owners = node.before.namespace_owners.get(check.service, set())
+    return bool(owners & command.named) and check.shoal == "stopped"
+
+
 def network_in_use_is_kept(check: Check, node: NodeHistory) -> bool:
     """Compose fails too if the other containers run, but only after stopping the selected ones."""
     return "must be recreated for its new settings" in node.result.output
@@ -357,6 +366,13 @@ DIFFERENCES = (
         ("state", "net namespace", "ipc namespace", "pid namespace"),
         "development.md",
         "restarts whenever that is replaced or restarted",
+        diverges=True,
+    ),
+    Difference(
+        stopped_sharer_is_not_restarted,
+        ("state",),
+        "development.md",
+        "If you have stopped the container, it stays stopped.",
         diverges=True,
     ),
     Difference(

@@ -49,6 +49,7 @@ class Observation:
     volume_owners: dict[str, str] = field(default_factory=dict)  # the project that created each; only for Shoal
     dependencies: dict[str, set[str]] = field(default_factory=dict)  # as deployed; only for Shoal
     pid_sharers: set[str] = field(default_factory=set)  # likewise
+    namespace_owners: dict[str, set[str]] = field(default_factory=dict)  # likewise
 
     # Only for Swarm steps
     images: dict[str, str] = field(default_factory=dict)  # as the specs name them
@@ -242,8 +243,11 @@ class ShoalTarget(Target):
             spec = service["Spec"]
             stack = spec["Labels"][STACK_LABEL]
             observation.services.add(spec["Name"])
-            if spec["TaskTemplate"]["ContainerSpec"].get("PidMode"):
+            container = spec["TaskTemplate"]["ContainerSpec"]
+            if container.get("PidMode"):
                 observation.pid_sharers.add(spec["Name"])
+            modes = filter(None, map(container.get, ("NetworkMode", "IpcMode", "PidMode")))
+            observation.namespace_owners[spec["Name"]] = {mode.removeprefix("service:") for mode in modes}
             observation.dependencies[spec["Name"]] = {
                 f"{stack}_{each['Service']}" for each in spec.get("DependsOn") or ()
             }
