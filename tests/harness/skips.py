@@ -68,7 +68,7 @@ def _fail_forbidden_skip(report: Report) -> None:
     if reason is None or _is_skip_allowed(reason):
         return
     report.outcome = "failed"
-    report.longrepr = f"This test must not be skipped: {reason}\nProvide what it needs, or see tests/harness/skips.py."
+    report.longrepr = f"CI must not skip this test: {reason}\nProvide what it needs, or see tests/harness/skips.py."
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
