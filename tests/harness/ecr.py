@@ -5,6 +5,7 @@ here, and each manager's /etc/hosts resolves that name to loopback. A lab has no
 """
 
 import base64
+import io
 import json
 import os
 import shutil
@@ -100,6 +101,10 @@ def _start_registry(host: Host, ca: CertificateAuthority) -> None:
 @contextmanager
 def _serve_token_api(host: Host, fake: FakeEcr, tls: ssl.SSLContext) -> Iterator[None]:
     class Handler(BaseHTTPRequestHandler):
+        # Send the response in one write. If the headers arrive before the AWS SDK has finished with the request body, it closes
+        # the connection, and fails to read a response body that was sent separately.
+        wbufsize = io.DEFAULT_BUFFER_SIZE
+
         def do_POST(self) -> None:
             self.rfile.read(int(self.headers["Content-Length"]))
             status, body = fake.handle_request(self.headers["X-Amz-Target"], self.headers["Authorization"])
