@@ -259,6 +259,15 @@ def _kill(pid: int) -> None:
         os.kill(pid, signal.SIGKILL)
 
 
+def _have_same_ingress_pool(first: Daemon, second: Daemon) -> bool:
+    """Return whether the daemons' ingress subnets would collide. They derive from the root, and match for one pair in 256."""
+    from common.settings import DaemonSettings
+
+    _, first_pool, _ = DaemonSettings(root=first.root).overlay_address_pools
+    _, second_pool, _ = DaemonSettings(root=second.root).overlay_address_pools
+    return first_pool == second_pool
+
+
 @contextmanager
 def daemon(
     *flags: str, start: bool = True, beside: Daemon | None = None, disk: Path = TMPFS_DIR, new: bool = False
@@ -267,10 +276,13 @@ def daemon(
 
     It gets new namespaces unless it shares those of the daemon passed as `beside`.
     """
-    name = os.urandom(3).hex()
-    directory = disk / f"shoal-{name}"
-    directory.mkdir()
-    shoald = Daemon(name, directory, *flags, beside=beside, new=new)
+    while True:
+        name = os.urandom(3).hex()
+        shoald = Daemon(name, disk / f"shoal-{name}", *flags, beside=beside, new=new)
+        if beside is None or not _have_same_ingress_pool(shoald, beside):
+            break
+
+    shoald.directory.mkdir()
     try:
         if not shoald.shares_netns:
             shoald.create_namespaces()

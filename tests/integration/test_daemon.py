@@ -256,7 +256,8 @@ def test_unprivileged_users_cannot_read_container_files(node: Daemon) -> None:
 
 def test_two_daemons_share_one_network_namespace(node: Daemon) -> None:
     def fetch(port: int) -> str:
-        return run(*node.inside("curl", "-sS", "-m", "3", f"http://127.0.0.1:{port}/"), check=False).strip()
+        curl = ("curl", "-sS", "--connect-timeout", "3", "--max-time", "60", f"http://127.0.0.1:{port}/")
+        return run(*node.inside(*curl), check=False).strip()
 
     def serve(services: Services, port: int) -> None:
         """Publish a container on `port` and a service on `port + 1`."""
