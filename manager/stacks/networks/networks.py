@@ -39,8 +39,8 @@ def plan_network(
     step = DeployPlanStep(kind="network", name=spec.name, key=f"networks.{key}", action="keep")
     check_stack_prefix(view, Network, spec.name)
     existing = next(iter(view.find(Network, "name", spec.name)), None)
-    if compose_mode and "Attachable" not in request:
-        spec = replace(spec, attachable=existing is None or existing.spec.attachable)
+    if compose_mode:
+        spec = _with_compose_defaults(spec, request, existing)
     if existing is None:
         return ObjectDeployPlan(replace(step, action="create"), (_create_network(view, id, spec),))
     stack, owner = (labels.get(STACK_LABEL, "") for labels in (spec.labels, existing.spec.labels))
@@ -72,13 +72,19 @@ def describe_outdated_networks(view: StoreView, requests: Iterable[dict[str, Any
     for request in requests:
         spec = convert_json_object(request, NetworkSpec)
         for existing in view.find(Network, "name", spec.name):
-            if "Attachable" not in request:
-                spec = replace(spec, attachable=existing.spec.attachable)
+            spec = _with_compose_defaults(spec, request, existing)
             if changed := _diff_settings(cluster_settings(view), existing.spec, spec):
                 yield (
                     f"network {spec.name} differs from your file ({_format_changes(changed)}), and is not updated: "
                     "run `shoal plan` to see how to apply that"
                 )
+
+
+def _with_compose_defaults(spec: NetworkSpec, request: dict[str, Any], existing: Network | None) -> NetworkSpec:
+    """Unless the request sets `Attachable`, a new network is attachable, and an existing one keeps its setting."""
+    if "Attachable" in request:
+        return spec
+    return replace(spec, attachable=existing is None or existing.spec.attachable)
 
 
 def _create_network(view: StoreView, id: str, spec: NetworkSpec) -> PutObject:
