@@ -71,14 +71,14 @@ def traffic(deployed: list[Application]) -> Iterator[dict[str, Traffic]]:
         assert requests.success_times, name
 
 
-def list_volumes(lab: ClusterLab) -> list[dict]:
-    return [volume for volume in call_host_api(lab.hosts[0], "/shoal/v1/cluster/volumes") if volume.get("Wanted")]
+def list_volumes(observer: Host) -> list[dict]:
+    """Return the replicated volumes."""
+    return [volume for volume in call_host_api(observer, "/shoal/v1/cluster/volumes") if volume.get("Wanted")]
 
 
 def list_primary_volumes(observer: Host, node: str) -> list[str]:
     """Return the names of the replicated volumes whose primary is on `node`."""
-    volumes = call_host_api(observer, "/shoal/v1/cluster/volumes")
-    return [volume["Name"] for volume in volumes if volume.get("Wanted") and volume["Home"] == node]
+    return [volume["Name"] for volume in list_volumes(observer) if volume["Home"] == node]
 
 
 def wait_for_replication(lab: ClusterLab) -> None:
@@ -90,7 +90,7 @@ def wait_for_replication(lab: ClusterLab) -> None:
         return len(times) == volume["Wanted"] and min(times) > now
 
     lab.cluster.until(
-        lambda: all(map(is_replicated, list_volumes(lab))), "replicas are current", timeout=RECOVERY_TIMEOUT
+        lambda: all(map(is_replicated, list_volumes(lab.hosts[0]))), "replicas are current", timeout=RECOVERY_TIMEOUT
     )
 
 
@@ -144,7 +144,7 @@ def test_power_failure(lab: ClusterLab, apps: list[Application], node: str) -> N
     observer = avoid_host(lab, apps, node)
     wait_for_replication(lab)
     if not list_primary_volumes(observer, node):
-        observer.shoal("volume", "move", list_volumes(lab)[0]["Name"], node, timeout=RECOVERY_TIMEOUT)
+        observer.shoal("volume", "move", list_volumes(observer)[0]["Name"], node, timeout=RECOVERY_TIMEOUT)
         run_for_each(apps, Application.check_works)
         wait_for_replication(lab)
     assert list_primary_volumes(observer, node)
@@ -173,7 +173,7 @@ def test_drain(lab: ClusterLab, apps: list[Application], node: str) -> None:
 
 def list_incidents(lab: ClusterLab) -> set[str]:
     """Return the reported data losses, the volumes that were set aside, and the tasks that died with their node."""
-    losses = {f"{volume['Name']} at {loss['At']}" for volume in list_volumes(lab) for loss in volume["Losses"]}
+    losses = {f"{volume['Name']} at {loss['At']}" for volume in list_volumes(lab.hosts[0]) for loss in volume["Losses"]}
     set_aside = {str(path) for host in lab.hosts for path in host.disk.glob("shoal/volumes/*.before-*")}
     tasks = call_host_api(lab.hosts[0], "/tasks")
     crashes = {task["ID"] for task in tasks if f"exit ({UNKNOWN_EXIT_CODE})" in task["Status"].get("Err", "")}
@@ -208,7 +208,8 @@ def test_reboot_of_all_nodes(lab: ClusterLab, apps: list[Application]) -> None:
 
 def test_restore(lab: ClusterLab, apps: list[Application]) -> None:
     def back_up_and_restore(app: Application) -> None:
-        volumes = [volume["Name"] for volume in list_volumes(lab) if volume["Name"].startswith(f"{app.project.name}_")]
+        names = [volume["Name"] for volume in list_volumes(lab.hosts[0])]
+        volumes = [name for name in names if name.startswith(f"{app.project.name}_")]
         for volume in volumes:
             app.project.shoal("volume", "backup", volume, "--to", "spare")
         backed_up = app.notes.copy()
