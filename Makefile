@@ -23,10 +23,12 @@ LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequ
 # The long integration tests that `make test-labs` runs before a release. Those of fencing and of earlier releases stay in CI.
 LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
     autoscale backup_repo_sync backup_series bad_releases cli_mistakes cluster_access cluster_backups cluster_encryption \
-    cluster_host_changes cluster_lock cluster_members cluster_recovery compose_commands compose_parity compose_push data_path \
-    database database_replication demo development_keys development_up disk_space encryption etcd_cluster failover_offline \
-    killed_client lab_scenario lost_tasks manual_cluster preview_absent_node preview_isolation project_paths reboot \
-    remote_containers returning_nodes shared_cache ssh up_cluster up_transfer upgrade web_cluster)
+    cluster_host_changes cluster_lock cluster_members cluster_over_ssh cluster_recovery compose_commands compose_parity \
+    compose_push data_path database database_replication demo development_keys development_up disk_space encryption etcd_cluster \
+    etcd_faults failover_offline followed_builds killed_client lab lab_scenario lost_tasks manual manual_cluster \
+    opening_examples preview_absent_node preview_builds preview_isolation preview_web project_paths rebalance reboot \
+    remote_containers returning_nodes shared_cache ssh up_cluster up_transfer upgrade web_cluster) \
+    tests/comparison/test_comparison.py tests/soak/chaos tests/soak/kills
 # The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.
 LONG_RELEASED := $(patsubst %,tests/released/test_%.py,0_3_0 0_4_0 0_5_0 build_upgrade unchanged_images)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms

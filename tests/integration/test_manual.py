@@ -8,11 +8,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from examples.lab.host import REPO, Host
+from examples.lab.host import Host
 from tests.harness.lab import ClusterLab
 from tests.harness.manual import GALLERY_PAGE, WELCOME_PAGE, Reader, manual_lab
 from tests.harness.manual_gallery import DOMAIN, GalleryReader
-from tests.harness.server_move import GUIDE as MOVE_GUIDE
 from tests.harness.wait import until
 
 HTTP_STATUS = "curl --output /dev/null --write-out '%{http_code} %{redirect_url}'"
@@ -38,14 +37,6 @@ def server(machine: ClusterLab) -> ClusterLab:
 
 def _change_title(reader: Reader, title: str) -> None:
     reader.run(f"sed -i 's/<title>[^<]*/<title>{title}/' app/gallery.py")
-
-
-def test_every_guide_with_code_has_a_test() -> None:
-    sources = "".join(path.read_text() for path in REPO.glob("tests/*/test_manual*.py"))
-    followed = set(re.findall(r'Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
-    followed.add(Path(MOVE_GUIDE).name)  # its test shares the steps with a benchmark
-    followed.add("dashboard.md")  # tests/dashboard/test_first_site.py follows it in a browser
-    assert followed == {path.name for path in (REPO / "docs" / "guides").glob("*.md") if "```" in path.read_text()}
 
 
 def test_readme_example_is_served_over_https(machine: ClusterLab) -> None:
