@@ -15,7 +15,6 @@ from cli.main import shoal
 from docs.generate import format_commands_page, pages
 from docs.stage_site import find_linked_files
 from shoal.settings import build_parser
-from tests.harness.server_move import GUIDE as MOVE_GUIDE
 
 REPO = Path(__file__).parents[3]
 PAGES = [*REPO.glob("*.md"), *REPO.glob("docs/**/*.md")]
@@ -97,7 +96,7 @@ def test_every_flag_and_setting_is_documented() -> None:
 def test_every_guide_with_code_has_a_test() -> None:
     sources = "".join(path.read_text() for path in REPO.glob("tests/*/test_manual*.py"))
     followed = set(re.findall(r'Reader\(\w+, "docs/guides/([\w-]+\.md)".*\) as reader:', sources))
-    followed.add(Path(MOVE_GUIDE).name)  # its test shares the steps with a benchmark
+    followed.add("move-server.md")  # tests/harness/server_move.py follows it for a test and a benchmark
     followed.add("dashboard.md")  # tests/dashboard/test_first_site.py follows it in a browser
     assert followed == {path.name for path in (REPO / "docs" / "guides").glob("*.md") if "```" in path.read_text()}
 
