@@ -11,7 +11,7 @@ import pytest
 
 from examples.lab.host import Host
 from tests.harness.images import busybox_archive
-from tests.harness.lab import call_host_api
+from tests.harness.lab import call_host_api, service_containers
 from tests.harness.load import load
 from tests.harness.release import PREVIOUS_RELEASE
 from tests.harness.servers import Servers, bare_servers
@@ -26,6 +26,7 @@ from tests.harness.wait import until
 
 pytestmark = pytest.mark.slow
 SERVE = ("sh", "-c", "mkdir /www; echo ok >/www/index.html; exec httpd -f -p 80 -h /www")
+WRITE = ("sh", "-c", "while sleep 1; do date >>/data/rows; done")
 HEARTBEAT_PERIOD = 20 * 10**9  # not the default, and long enough for a busy machine
 
 
@@ -35,7 +36,7 @@ def running_installation(host: Host) -> str:
 
 
 @contextmanager
-def undisturbed_service(servers: Servers) -> Iterator[None]:
+def undisturbed_service(servers: Servers, other_tasks: int = 0) -> Iterator[None]:
     """Assert that no request to a published port or a route fails during the block, and that no task is replaced."""
     manager, count = servers.hosts[0], len(servers.hosts)
     manager.docker("swarm", "update", "--dispatcher-heartbeat", f"{HEARTBEAT_PERIOD}ns")
@@ -77,10 +78,32 @@ def undisturbed_service(servers: Servers) -> Iterator[None]:
     assert (direct.failures, routed.failures) == ({}, {})
     assert min(direct.count, routed.count) > 100
     assert list_tasks() == before
-    assert sum(len(host.docker("ps", "--quiet").split()) for host in servers.hosts) == count
+    assert sum(len(host.docker("ps", "--quiet").split()) for host in servers.hosts) == count + other_tasks
     spec = call_host_api(manager, "/swarm")["Spec"]
     assert spec["Dispatcher"]["HeartbeatPeriod"] == HEARTBEAT_PERIOD
     assert not [label for label in spec.get("Labels") or () if "upgrade" in label]
+
+
+def start_writer(servers: Servers) -> None:
+    """Start a task that keeps writing to a replicated volume, and that fencing stops if its node loses the lease."""
+    servers.lab.each(lambda host: host.docker("load", "--quiet", "-i", str(busybox_archive())))
+    options = ["--quiet", "--no-resolve-image", "--mount", "source=data,target=/data,volume-label=shoal.copies=2"]
+    servers.hosts[0].docker("service", "create", "--name", "writer", *options, "busybox", *WRITE)
+
+
+def assert_new_write_is_replicated(servers: Servers, row: str) -> None:
+    [primary] = [host for host in servers.hosts if service_containers(host, "writer")]
+    [container] = service_containers(primary, "writer")
+    primary.docker("exec", container, "sh", "-c", 'echo "$0" >>/data/rows', row)
+
+    replicas = [host for host in servers.hosts if host is not primary]
+    read_rows = "cat /var/lib/shoal/volumes/.copies/data/data/rows || true"
+    until(
+        lambda: all(row in host.run("sh", "-c", read_rows) for host in replicas),
+        f"both replicas have the row '{row}'",
+        timeout=120,
+        every=1,
+    )
 
 
 def install_previous_release(servers: Servers, wheel: Path) -> None:
@@ -115,9 +138,14 @@ def test_three_managers_of_the_previous_release_upgrade_under_load_without_a_fai
         subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
         encryption = call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption")
         [previous] = {running_installation(host) for host in servers.hosts}
-        with undisturbed_service(servers):
+        start_writer(servers)
+        assert_new_write_is_replicated(servers, "before the upgrade")
+
+        with undisturbed_service(servers, other_tasks=1):
             code, output = run_upgrade(servers.laptop.shoal_command())
             assert (code, output.count("upgraded")) == (0, 3)
+            assert_new_write_is_replicated(servers, "after the upgrade")
+
         [current] = {running_installation(host) for host in servers.hosts}
         assert current != previous
         assert call_host_api(servers.hosts[0], "/swarm").get("DataPathEncryption") == encryption
