@@ -81,7 +81,7 @@ def test_broken_dashboard_page_fails(
 
     def new_context_with_broken_response(**options: object) -> BrowserContext:
         context = new_context(**options)
-        context.route("**/cluster/volumes", lambda route: route.fulfill(status=status, json=body))
+        context.route("**/cluster/volumes*", lambda route: route.fulfill(status=status, json=body))
         return context
 
     monkeypatch.setattr(runner.browser, "new_context", new_context_with_broken_response)
