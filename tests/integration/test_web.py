@@ -203,6 +203,7 @@ def test_request_scales_service_up_from_zero(shoald: Daemon, services: Services)
     assert services.inspect("closed")["Spec"]["Mode"]["Replicated"]["Replicas"] == 0
 
 
+@pytest.mark.usefixtures("services")  # waits for the proxy and the network, which outlast `shoal down` briefly
 def test_variable_that_breaks_every_request_is_reported_until_corrected(shoald: Daemon, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
     file.write_text(json.dumps(failing_site_project("busybox")))
