@@ -1,11 +1,15 @@
 """Launches Chromium and checks every dashboard page for script errors and requests to other hosts."""
 
+import shlex
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, expect, sync_playwright
+
+from tests.harness.machine import run
 
 # The browser must contact only the dashboard's server.
 CHROMIUM_FLAGS = [
@@ -29,6 +33,20 @@ def chromium(program: str = "chromium") -> Iterator[Browser]:
         browser = playwright.chromium.launch(executable_path=shutil.which(program), args=CHROMIUM_FLAGS)
         yield browser
         browser.close()
+
+
+def prepare_launcher(netns: str, directory: Path) -> Path:
+    """Return a script in `directory` that runs Chromium in a test's network namespace, and disable IPv6 there.
+
+    Chromium aborts its requests whenever an address changes, and a new link gets its link-local address after a few seconds.
+    """
+    nsenter = ("nsenter", f"--net=/run/netns/{netns}")
+    run(*nsenter, "sysctl", "--ignore", "net.ipv6.conf.all.disable_ipv6=1")
+
+    launcher = directory / "chromium"
+    launcher.write_text(f'#!/bin/sh\nexec {shlex.join(nsenter)} chromium "$@"\n')
+    launcher.chmod(0o755)
+    return launcher
 
 
 def _collect_errors(context: BrowserContext, host: str, errors: list[str]) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.dashboard.browser import CHROMIUM_FLAGS
+from tests.dashboard.browser import CHROMIUM_FLAGS, prepare_launcher
 from tests.dashboard.live_node import button, running_node
 from tests.harness.daemon import REPO, Daemon
 
@@ -47,7 +47,6 @@ def _approve(page: Page, name: str = "") -> None:
 
 
 def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -> None:
-    launcher = tmp_path / "chromium"
     (tmp_path / "secret").write_text("a secret: 1%\n")
     with running_node() as (shoald, _), _provider(shoald):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
@@ -57,8 +56,7 @@ def test_oidc_sign_in_from_dashboard_and_cli(browser: Browser, tmp_path: Path) -
             *("--oidc-issuer", ISSUER, "--oidc-secret", str(tmp_path / "secret"), "--oidc-groups", "team=view"),
         )
         shoald.start()
-        launcher.write_text(f'#!/bin/sh\nexec {" ".join(shoald.inside("chromium"))} "$@"\n')
-        launcher.chmod(0o755)
+        launcher = prepare_launcher(shoald.netns, tmp_path)
         with closing(browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)) as node_browser:
             page = node_browser.new_context(ignore_https_errors=True).new_page()
             page.goto(f"https://{shoald.address}:2376/dashboard/#/nodes")

@@ -9,7 +9,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from common.auth.route_policy import RESTRICTED_ROLES, ROUTE_POLICY, allowed_api_routes
 from common.version import VERSION
-from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages
+from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages, prepare_launcher
 from tests.dashboard.form_actions import CLUSTER, ENV_FILE, FORM_ACTIONS, REPOSITORY, FormRequest
 from tests.dashboard.live_node import button, open_route, running_node
 from tests.dashboard.team import DashboardSession, Team
@@ -64,9 +64,7 @@ def sessions(team: Team) -> Iterator[Sessions]:
 
 @pytest.fixture(scope="module")
 def team_browser(team: Team, browser: Browser) -> Iterator[Browser]:
-    launcher = team.directory / "chromium"
-    launcher.write_text(f'#!/bin/sh\nexec nsenter --net={team.netns} chromium "$@"\n')
-    launcher.chmod(0o755)
+    launcher = prepare_launcher(team.netns.name, team.directory)
     with closing(browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)) as instance:
         yield instance
 

@@ -5,12 +5,11 @@ from pathlib import Path
 
 from playwright.sync_api import Browser, expect
 
-from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages
+from tests.dashboard.browser import CHROMIUM_FLAGS, checked_pages, prepare_launcher
 from tests.dashboard.live_node import button, running_node, select_by_label
 
 
 def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) -> None:
-    launcher = tmp_path / "chromium"
     with running_node() as (shoald, services):
         shoald.docker("swarm", "init", "--advertise-addr", shoald.address)
         shoald.stop()
@@ -20,8 +19,7 @@ def test_token_is_scoped_to_its_browser_tab(browser: Browser, tmp_path: Path) ->
         services.until_running("web", 1)
         token = shoald.shoal("user", "create", "ann", "--role", "admin", "--token").stdout.strip()
         # Chromium aborts its requests whenever an interface changes, as those in the node's namespace do.
-        launcher.write_text(f'#!/bin/sh\nexec nsenter --net=/run/netns/{shoald.outside} chromium "$@"\n')
-        launcher.chmod(0o755)
+        launcher = prepare_launcher(shoald.outside, tmp_path)
         host = f"https://{shoald.address}:2376"
         url = f"{host}/dashboard/"
         node_browser = browser.browser_type.launch(executable_path=launcher, args=CHROMIUM_FLAGS)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.dashboard.browser import checked_pages, chromium
+from tests.dashboard.browser import checked_pages, chromium, prepare_launcher
 from tests.harness.cluster import LONG_HEARTBEAT_FLAGS, daemon_cluster
 from tests.harness.daemon import REPO, Daemon
 from tests.harness.etcd import etcd
@@ -24,9 +24,7 @@ def check_outage_is_named(node: Daemon, directory: Path, start_outage: Callable[
     token = node.shoal("user", "create", "ann", "--role", "admin", "--token").stdout.strip()
     (directory / "ca.pem").write_text(node.call_api("/swarm")["TLSInfo"]["TrustRoot"])
     variables = "SHOAL_HOST=tcp://127.0.0.1:2376", f"SHOAL_CERT_PATH={directory}", f"SHOAL_TOKEN={token}"
-    launcher = directory / "chromium"
-    launcher.write_text(f'#!/bin/sh\nexec {" ".join(node.inside("chromium"))} "$@"\n')
-    launcher.chmod(0o755)
+    launcher = prepare_launcher(node.netns, directory)
 
     with chromium(str(launcher)) as browser, checked_pages(browser) as visit:
         page = visit("https://127.0.0.1:2376/dashboard/", ignore_https_errors=True)
