@@ -200,6 +200,7 @@ class NodeShutdown(Spec, frozen=True, kw_only=True):
 
 MAX_CUT_OFF_WAIT = 300.0  # seconds; bounds the outage if all other hosts have really failed together
 CUT_OFF_MESSAGE = "the manager reaches no other node"
+ADDRESS_LOST_MESSAGE = "the manager has lost its own address"
 
 
 class NodeStatus(Spec, frozen=True, kw_only=True):
@@ -222,7 +223,17 @@ class NodeStatus(Spec, frozen=True, kw_only=True):
     @property
     def is_cut_off(self) -> bool:
         """Return whether the node is silent, but stays ready because the manager's own network may have failed."""
-        return self.state == "ready" and self.message == CUT_OFF_MESSAGE
+        return self.state == "ready" and self.message in (CUT_OFF_MESSAGE, ADDRESS_LOST_MESSAGE)
+
+    @property
+    def is_silent(self) -> bool:
+        """Return whether the managers receive no heartbeats from the node, whoever is at fault."""
+        return self.state == "down" or self.is_cut_off
+
+    @property
+    def may_have_failed(self) -> bool:
+        """Return whether the node is silent, and the manager does not know that its own network is the cause."""
+        return self.is_silent and self.message != ADDRESS_LOST_MESSAGE
 
 
 class ManagerStatus(Spec, frozen=True, kw_only=True):
