@@ -73,7 +73,7 @@ BUGS = {
     ),
 }
 SEQUENCES = {
-    "host-responds-before-its-heartbeats": "cluster store=node3 job=node3 poll=1; lose-address node1 4 node2,node3 2",
+    "host-responds-before-its-heartbeats": "cluster store=node3 job=node3 poll=0; lose-address node1 4 node2,node3 2",
     "drain without a source for the image": "cluster servers=2 style=swarm; fail-registry denies node1 withhold",
     **{f"steps of the bug for {invariant}": bug.steps for invariant, bug in BUGS.items()},
 }
