@@ -204,3 +204,21 @@ def test_random_pull_results_never_interrupt_a_replica(seed: int) -> None:
     cluster.drain(60)
     assert len(cluster.nodes()) == 3
     assert "old" not in cluster.nodes()
+
+
+@pytest.mark.parametrize("order", ORDERS)
+def test_deploy_whose_pull_fails_does_not_stop_the_waiting_task(order: str) -> None:
+    cluster = PullingCluster("new", order=order)
+    [original] = cluster.tasks("web")
+    cluster.images["new"] = DENIED
+    cluster.drain()
+
+    cluster.update("web", replace(cluster.service("web").spec, task_template=template("web:2")))
+    cluster.run(600)
+    assert [task.id for task in cluster.running("web")] == [original.id]
+
+    cluster.images["new"] = PRESENT
+    cluster.update("web", replace(cluster.service("web").spec, task_template=template("web:3")))
+    cluster.run(60)
+    assert cluster.nodes() == ["new"]
+    assert cluster.service("web").update_status.state == "completed"

@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_interface
 
-from common.model import Node, Service, Task, TaskState
+from common.model import Service, Task, TaskState
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.usage import NO_RESERVATION, holds_resources, port_keys, task_reservation
-from manager.state.tasks.slots import can_keep_tasks, should_task_run
+from manager.state.tasks.slots import is_on_lost_node, should_task_run
 from manager.state.tasks.specs import host_mode_ports, is_version_outdated, task_spec, task_template_at_version
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
@@ -26,9 +26,8 @@ def is_prepared(task: Task) -> bool:
 
 
 def can_prepare_replacement(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether `task` keeps running while its replacement is prepared."""
-    node = view.get(Node, task.node_id)
-    if task.status.state is not TaskState.RUNNING or node is None or not can_keep_tasks(node):
+    """Return whether `task` keeps running while its replacement is prepared. On a drained node, the drain may still stop it."""
+    if task.status.state is not TaskState.RUNNING or is_on_lost_node(view, task):
         return False
 
     ports = set(port_keys(host_mode_ports(service.spec)))
