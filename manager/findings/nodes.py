@@ -8,8 +8,9 @@ from common.host.firewall.config import SETUP_COMMAND
 from common.model import (
     Node,
 )
-from common.model.node import MAX_CUT_OFF_WAIT, NodeCheckFailure
+from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from manager.findings.cut_off import cut_off_finding
 from manager.findings.disks import disk_findings
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.overdue import overdue_findings
@@ -35,12 +36,7 @@ def node_findings(view: StoreView, node: Node, addresses: NodeAddressChecker, *,
         return  # its description is outdated
 
     if node.status.is_cut_off:
-        text = (
-            "this node does not respond, and neither does any other. The manager's own network may have failed, so it waits "
-            f"{MAX_CUT_OFF_WAIT / 60:.0f} minutes before it replaces their tasks"
-        )
-        hint = "check the manager's network, and whether the other machines are running"
-        yield Finding(Kind.NODE_DOWN, ERROR, name, text, hint)
+        yield cut_off_finding(node)
         return
 
     yield from disk_findings(node)

@@ -18,6 +18,7 @@ from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.previews.preview_routes import describe_route_conflict
 from manager.state.previews.previews import find_preview_group
 from manager.state.services.health import ServiceHealth
+from manager.state.services.silent_tasks import is_on_silent_node
 from manager.state.stack_policy import (
     owner_policy,
 )
@@ -55,7 +56,7 @@ def find_backend_problem(
     is_asleep = wakes_on_request(service.spec) and not service.stopped and not desired_replicas(service.spec.mode)
     if route.redirect or is_asleep:
         return None
-    if not any(map(_is_serving, view.find(Task, "service", service.id))):
+    if not any(_is_serving(view, task) for task in view.find(Task, "service", service.id)):
         text = f"no task is ready: {health.reason}" if health.reason else "no tasks are running"
         return ServiceProblem(TASKS, ERROR, text)
 
@@ -70,7 +71,9 @@ def find_backend_problem(
     return find_request_problem(view, service, route)
 
 
-def _is_serving(task: Task) -> bool:
+def _is_serving(view: StoreView, task: Task) -> bool:
+    if is_on_silent_node(view, task):
+        return False
     status = reported_task_status(task)
     return status.state is TaskState.RUNNING and status.healthy and should_task_run(task)
 

@@ -156,7 +156,7 @@ class StoreView(Protocol):
         * All except Task and the Registry* kinds below: "name" (case-insensitive, except for VolumePlacement).
         * Node: "hostname", "state", "role", "volume" (names of its volumes), "taken" (published ports that other processes
           hold, as "80/tcp"), "http_port" and "https_port" (of its proxy), "ingress_error" ("true" if its firewall, its proxy or a
-          route has an error), "overdue" ("true" if it has overdue duties).
+          route has an error), "overdue" ("true" if it has overdue duties), "silent" ("true" if it is down or cut off).
         * Task: "service", "node", "slot", "state" (TaskState values), "phase" (see `task_phase_index_keys`). A
           slot key is f"{service_id}.{slot}", or f"{service_id}.{node_id}" for a global service. Job tasks are also indexed
           with the suffix f".{iteration}".

@@ -294,6 +294,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda node: _optional_key(node.description.hostname.lower())
         ),
         "state": _index_on("status.state")(lambda node: (node.status.state,)),
+        "silent": _index_on("status")(lambda node: ("true",) if node.status.is_silent else ()),
         "role": _index_on("spec.role")(lambda node: (node.spec.role,)),
         "manager": _index_on("manager_status")(lambda node: ("true",) if node.manager_status else ()),
         "availability": _index_on("spec.availability")(lambda node: (node.spec.availability,)),

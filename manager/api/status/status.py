@@ -33,6 +33,7 @@ from manager.api.base import Endpoints
 from manager.api.services.services import MAX_INLINE_SERVICES
 from manager.api.web.web import service_urls
 from manager.dispatcher.request_counts import count_requests
+from manager.findings.cut_off import cut_off_notices
 from manager.findings.disks import low_disk_notices
 from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
@@ -143,6 +144,7 @@ class StatusApi(Endpoints):
         else:
             subjects: list[Subject] = [*services, *stacks, *placements]
             findings = finder.check_applications(subjects)
+            notices += cut_off_notices(view, services)
             notices += low_disk_notices(view, subjects)
         findings = add_store_failure(findings, store_failure)
 
@@ -286,6 +288,6 @@ def _cluster_json(view: StoreView) -> ClusterStatusJson:
     backups = (cluster.backup_status.last_success_at for cluster in view.all(Cluster))
     return {
         "Nodes": view.count(Node),
-        "ReadyNodes": sum(node.status.state == "ready" for node in view.all(Node)),
+        "ReadyNodes": sum(node.status.state == "ready" and not node.status.is_silent for node in view.all(Node)),
         "LastBackupAt": optional_timestamp_json(serializers.optional_time(max(backups, default=EPOCH))),
     }

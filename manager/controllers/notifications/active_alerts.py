@@ -129,5 +129,5 @@ def _affected_subjects(view: StoreView, change: ObjectChange) -> Iterator[Subjec
         yield from ((VolumePlacement, each.id) for each in view.find(VolumePlacement, "node", changed.id))
 
 
-def _node_state(object: object) -> str:
-    return object.status.state if isinstance(object, Node) else ""
+def _node_state(object: object) -> tuple[str, bool] | None:
+    return (object.status.state, object.status.is_silent) if isinstance(object, Node) else None

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
 from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
+from common.model.node import MAX_CUT_OFF_WAIT
 from common.model.service import Dependency
 from common.reasons import PORT_WAITS, Reason
 from common.text.update_failure import summarize_update_failure
+from manager.state.lookup import node_name
 from manager.state.services.boot_order import find_booting_dependency
 from manager.state.services.dependencies import (
     find_dependency_cycle,
@@ -25,6 +27,7 @@ from manager.state.services.dependencies import (
 )
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
 from manager.state.services.port_conflicts import check_port_reachability
+from manager.state.services.silent_tasks import find_silent_tasks, has_reachable_successor
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
@@ -34,6 +37,7 @@ from manager.state.tasks.slots import (
     awaits_dependencies,
     is_job,
     is_task_stopped,
+    service_mode_name,
     should_task_run,
     total_completions,
 )
@@ -108,7 +112,7 @@ def assess_health(view: StoreView, service: Service) -> ServiceHealth:
     if service.stopped:
         state, reason, cause = _assess_stopped_service(view, service)
     elif service.spec.schedule:
-        state, reason, cause = _assess_scheduled_job(view, service)
+        state, reason, cause = _assess_scheduled_job(view, service, counts)
     elif update and is_update_paused(service) and not awaits_approval(service):
         state, reason, cause = _assess_paused_update(update)
     else:
@@ -141,7 +145,7 @@ def _assess_active_service(view: StoreView, service: Service, counts: TaskCounts
     return (
         _assess_dependencies(view, service)
         or _assess_disruption(view, service)
-        or _assess_node_wait(view, service)
+        or _assess_node_wait(view, service, counts)
         or _assess_boot_wait(view, service)
         or _assess_task_errors(view, service)
         or _assess_progress(view, service, counts)
@@ -160,24 +164,19 @@ def _assess_stopped_service(view: StoreView, service: Service) -> Assessment:
     return Assessment(HEALTHY)
 
 
-def _assess_scheduled_job(view: StoreView, service: Service) -> Assessment:
+def _assess_scheduled_job(view: StoreView, service: Service, counts: TaskCounts) -> Assessment:
     """Assess a scheduled job, which is healthy as long as its next runs can start, regardless of the last result."""
     runs = active_job_runs(service)
     result = None
     if runs:
         result = (
             _assess_dependencies(view, service)
-            or _assess_node_wait(view, service)
+            or _assess_node_wait(view, service, counts)
             or _assess_task_errors(view, service)
         )
 
     is_overdue = runs and view.now - (runs[-1].started_at or EPOCH) >= TASK_CREATION_TIME
-    if (
-        not result
-        and is_overdue
-        and not count_service_tasks(view, service).desired
-        and total_completions(service.spec.mode) is None
-    ):
+    if not result and is_overdue and not counts.desired and total_completions(service.spec.mode) is None:
         return Assessment(DEGRADED, _NO_ELIGIBLE_NODE)
     return result if result and result.state != CONVERGING else Assessment(HEALTHY, last_run_error(service))
 
@@ -268,11 +267,27 @@ def _assess_disruption(view: StoreView, service: Service) -> Assessment | None:
     return None
 
 
-def _assess_node_wait(view: StoreView, service: Service) -> Assessment | None:
-    task = next(tasks_in_phase(view, service, "waiting"), None)
-    if task is None:
+def _assess_node_wait(view: StoreView, service: Service, counts: TaskCounts) -> Assessment | None:
+    """Report a slot that waits for a silent node. A global service only needs a task on each of the other nodes."""
+    if service_mode_name(service) == "global" and counts.desired:
         return None
-    return Assessment(DEGRADED, f"waiting for its node: {task.node_wait_reason}", find_task_reason(view, service, task))
+
+    for task in find_silent_tasks(view, service):
+        if has_reachable_successor(view, task):
+            continue
+        node = view.get(Node, task.node_id)
+        if node and node.status.is_cut_off:
+            return Assessment(DEGRADED, _describe_cut_off_wait(node), Reason.NODE_DOWN)
+        if task.node_wait_reason:
+            reason = f"waiting for its node: {task.node_wait_reason}"
+            return Assessment(DEGRADED, reason, find_task_reason(view, service, task))
+    return None
+
+
+def _describe_cut_off_wait(node: Node) -> str:
+    cause = "may be cut off itself" if node.status.may_have_failed else "has lost its own address"
+    minutes = MAX_CUT_OFF_WAIT / 60
+    return f"node {node_name(node)} does not respond. The manager {cause}, so it waits up to {minutes:.0f} minutes"
 
 
 def _assess_boot_wait(view: StoreView, service: Service) -> Assessment | None:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from common.model import Node, Service, Task
+from common.model import Service, Task
+from manager.state.services.silent_tasks import find_silent_tasks
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.runs import awaits_first_run
 from manager.state.tasks.slots import (
@@ -50,12 +51,10 @@ class TaskCounts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 def count_service_tasks(view: StoreView, service: Service) -> TaskCounts:
-    """Count the service's tasks, excluding those on nodes that are down, which only global services retain."""
+    """Count the service's tasks, excluding those on silent nodes."""
     total, job, (current, *past) = total_completions(service.spec.mode), is_job(service), _generations(service)
     total = 0 if service.stopped or awaits_first_run(service) else total
-    down = view.find(Node, "state", "down") if total is None else ()
-    slots = (task for node in down for task in view.find(Task, "slot", f"{service.id}.{node.id}"))
-    lost = Counter(key for task in slots if not task.status.state.terminal for key in task_phase_index_keys(task))
+    lost = Counter(key for task in find_silent_tasks(view, service) for key in task_phase_index_keys(task))
 
     def count(phase: str, *generations: int) -> int:
         keys = [f"{service.id}.{generation}.{phase}" for generation in generations]

@@ -110,5 +110,5 @@ def test_wait_is_reported_until_the_workers_reconnect() -> None:
         texts.append("".join(finding.text for finding in findings))
 
     assert find_down_times({"a": 70, "b": 70}, observe=record_findings) == {}
-    assert all("waits 5 minutes before it replaces their tasks" in text for text in texts[6:70])
+    assert all("waits up to 5 minutes before it replaces" in text for text in texts[6:70])
     assert not any(texts[72:])
