@@ -39,7 +39,9 @@ from manager.controllers.notifications.endpoints import AlertReceiversApi
 from manager.controllers.overdue_duties import publish_overdue_duties
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.controllers.runner import run_controllers
+from manager.dispatcher.advertised_address import AdvertisedAddress
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.failure_detection import LocalManager
 from manager.dispatcher.remote.managers import NoRemoteManagers, RemoteManagersClient
 from manager.dispatcher.store_access import require_store_access
 from manager.dispatcher.usage.recorder import UsageRecorder
@@ -131,6 +133,8 @@ async def _serve(
             usage=UsageRecorder(settings.root / "usage"),
             unseal=vault.unseal,
             probe_host=is_host_reachable,
+            manager=LocalManager(identity.node_id, is_forced=start.force_new),
+            is_address_missing=AdvertisedAddress(identity).is_missing,
         )
         context = Context(
             store,

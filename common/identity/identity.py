@@ -57,6 +57,11 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     records_store: bool = False  # its store has been recorded from the first start, so no record means no state
 
     @property
+    def has_local_address(self) -> bool:
+        """Whether `advertise` was on one of the host's interfaces when it was set, unlike a host name or a forwarded address."""
+        return bool(self.address_kind)
+
+    @property
     def renew_at(self) -> float:
         """Return the renewal time in Unix seconds, or infinity if there is no certificate.
 

@@ -21,6 +21,8 @@ from manager.auth.ca.authorizer import PEER_KEY
 from manager.dispatcher import manager_routes
 from manager.dispatcher.debounce import AssignmentDebouncer
 from manager.dispatcher.draining import EndpointAcks, EndpointDrainBarrier
+from manager.dispatcher.failure_detection import LocalManager
+from manager.dispatcher.heartbeat_forwarder import HeartbeatForwarder
 from manager.dispatcher.host_probes import HostProbe
 from manager.dispatcher.liveness import (
     CHECKS_PER_GRACE_PERIOD,
@@ -35,6 +37,7 @@ from manager.dispatcher.membership import (
     affects_all_members,
     affects_own_membership,
 )
+from manager.dispatcher.node_registration import NodeRegistrar
 from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, LoadRequests, NoRemoteManagers, RemoteManagers
@@ -65,7 +68,7 @@ class Dispatcher:
 
     `unseal` takes an object's ID and decrypts its data; secrets use `unseal_secret`. `unlock_key` returns the key with which managers
     encrypt their own keys. Grant keys are derived from `cluster_key`. `usage` records the resource usage that nodes report.
-    `probe_host` is as in NodeLiveness.
+    `probe_host`, `manager` and `is_address_missing` are as in NodeLiveness.
     """
 
     def __init__(
@@ -79,6 +82,8 @@ class Dispatcher:
         usage: UsageRecorder | None = None,
         unseal: Callable[[str, bytes], bytes] = lambda id, sealed: sealed,
         probe_host: HostProbe | None = None,
+        manager: LocalManager | None = None,
+        is_address_missing: Callable[[], bool] = lambda: False,
     ) -> None:
         self._store = store
         self._clock = clock
@@ -91,11 +96,15 @@ class Dispatcher:
         self._stop_reason = ""
         self.blob_tracker = BlobTracker(store, self._other_managers, cluster_key, self._request_blob_inventories, clock)
         statuses = TaskStatusWriter(store, self.readiness)
+        liveness = NodeLiveness(store, clock, self.readiness, manager, probe_host, is_address_missing)
+        forwarder = HeartbeatForwarder(store, clock, self._other_managers, self.readiness, liveness)
         self._context = WorkerSessionContext(
             store=store,
             subscriptions=SubscriptionIndex(unseal_secret, unseal),
             statuses=statuses,
-            liveness=NodeLiveness(store, clock, self._other_managers, self.readiness, probe_host),
+            liveness=liveness,
+            forwarder=forwarder,
+            registrar=NodeRegistrar(store, forwarder),
             memberships=MembershipUpdateBuilder(store, unlock_key, self.blob_tracker.grant_signing_key),
             blob_tracker=self.blob_tracker,
             debounce=AssignmentDebouncer(),
@@ -144,6 +153,7 @@ class Dispatcher:
                 group.create_task(self._watch_store(), name="dispatcher")
                 group.create_task(self._context.statuses.run(), name="task statuses")
                 group.create_task(self._context.volumes.run(), name="volume states")
+                group.create_task(self._context.forwarder.run(), name="heartbeat forwarder")
                 group.create_task(self._context.liveness.run(), name="liveness")
                 group.create_task(self.readiness.run(), name="readiness")
                 group.create_task(self._monitor_sessions(), name="sessions")

@@ -13,19 +13,14 @@ HostProbe = Callable[[str], Awaitable[bool]]  # takes a host:port
 
 
 class HostProber:
-    """Probes hosts in the background and records when they last responded. `clock` returns seconds."""
+    """Probes hosts in the background, and calls `on_response` with the node ID of each that responds. `clock` returns seconds."""
 
-    def __init__(self, probe: HostProbe | None, clock: Callable[[], float]) -> None:
+    def __init__(self, probe: HostProbe | None, clock: Callable[[], float], on_response: Callable[[str], None]) -> None:
         self._probe = probe
         self._clock = clock
-        self.local_node_id = ""  # needs no probe, which could fail behind NAT
-        self.last_remote_response = -math.inf  # of any other node's host
+        self._on_response = on_response
         self._in_progress: set[str] = set()
         self._started_at: dict[str, float] = {}
-        self._responded_at: dict[str, float] = {}
-
-    def last_response(self, node_id: str) -> float:
-        return self._responded_at.get(node_id, -math.inf)
 
     def start_probes(self, addresses: Mapping[str, str], group: asyncio.TaskGroup) -> None:
         """Probe the nodes at `addresses`. If they are too many, those whose last probe is oldest go first."""
@@ -40,10 +35,8 @@ class HostProber:
             task.add_done_callback(partial(self._finish_probe, node_id))
 
     async def _run_probe(self, probe: HostProbe, node_id: str, address: str) -> None:
-        if node_id == self.local_node_id:
-            self._responded_at[node_id] = self._clock()
-        elif await probe(address):
-            self._responded_at[node_id] = self.last_remote_response = self._clock()
+        if await probe(address):
+            self._on_response(node_id)
 
     def _finish_probe(self, node_id: str, _: asyncio.Task[None]) -> None:
         self._in_progress.discard(node_id)

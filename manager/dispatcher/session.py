@@ -23,9 +23,11 @@ from common.protocol import wire
 from manager.dispatcher.debounce import AssignmentDebouncer
 from manager.dispatcher.draining import EndpointAcks, EndpointDrainBarrier
 from manager.dispatcher.heartbeat_acks import SessionHeartbeat
+from manager.dispatcher.heartbeat_forwarder import HeartbeatForwarder
 from manager.dispatcher.liveness import HeartbeatTiming, NodeLiveness
 from manager.dispatcher.membership import MembershipUpdateBuilder
 from manager.dispatcher.node_assignments import NodeAssignments
+from manager.dispatcher.node_registration import NodeRegistrar
 from manager.dispatcher.p2p.tracker import BlobTracker
 from manager.dispatcher.rpc import (
     LOAD_QUERY_TIMEOUT,
@@ -60,6 +62,8 @@ class WorkerSessionContext:
     subscriptions: SubscriptionIndex
     statuses: TaskStatusWriter
     liveness: NodeLiveness
+    forwarder: HeartbeatForwarder
+    registrar: NodeRegistrar
     memberships: MembershipUpdateBuilder
     blob_tracker: BlobTracker
     debounce: AssignmentDebouncer
@@ -168,19 +172,19 @@ class WorkerSession:
         while not self._registered:
             hello = self._hello
             try:
-                await self._context.liveness.register_node(self.node_id, hello, address)
+                await self._context.registrar.register_node(self.node_id, hello, address)
                 self._registered = True
             except (Unavailable, NoSpace) as error:
                 log.warning("failed to register node, will retry", node=self.node_id, reason=error.message)
                 await asyncio.sleep(RETRY_DELAY)
         if self._hello is not hello:
-            await self._context.liveness.update_description(self.node_id, self._hello.description)
+            await self._context.registrar.update_description(self.node_id, self._hello.description)
 
     async def _update_description(self, description: NodeDescription) -> None:
         """Store a new description. The write waits for registration, which would otherwise overwrite it with the old one."""
         self._hello = replace(self._hello, description=description)
         if self._registered:
-            await self._context.liveness.update_description(self.node_id, description)
+            await self._context.registrar.update_description(self.node_id, description)
 
     # -- from the worker
 
@@ -193,7 +197,7 @@ class WorkerSession:
 
     async def _handle_message(self, message: wire.FromWorker) -> None:
         if self._started:
-            self._context.liveness.record_local_heartbeat(self.node_id)
+            self._context.forwarder.record_heartbeat(self.node_id)
         match message:
             case wire.Heartbeat():
                 if self._started and message.at:
@@ -246,7 +250,7 @@ class WorkerSession:
             return
         try:
             await self._context.store.barrier()  # without a quorum, nothing would move
-            await self._context.liveness.record_shutdown(self.node_id, report)
+            await self._context.registrar.record_shutdown(self.node_id, report)
         except (Unavailable, NoSpace) as error:
             log.warning("failed to record a node's shutdown", node=self.node_id, reason=error.message)
             return

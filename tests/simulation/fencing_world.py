@@ -24,6 +24,7 @@ from common.errors import Conflict
 from common.model import EPOCH, SECOND, Node, NodeStatus, Service, Version, VolumePlacement, VolumeState
 from common.specs.volume_labels import mount_placement_labels, parse_placement_spec
 from manager.dispatcher.heartbeat_acks import SessionHeartbeat
+from manager.dispatcher.heartbeat_forwarder import HeartbeatForwarder
 from manager.dispatcher.liveness import DEFAULT_GRACE_PERIOD, NodeLiveness
 from manager.dispatcher.readiness import ManagerReadiness
 from manager.dispatcher.remote.managers import NoRemoteManagers
@@ -142,7 +143,9 @@ class Manager(Host):
         self.state = self.world.states[0]
         self._converged_state: CommittedState | None = None
         store = cast(Store, self)
-        self.liveness = NodeLiveness(store, self.clock, NoRemoteManagers(store), ManagerReadiness(store, self.clock))
+        readiness = ManagerReadiness(store, self.clock)
+        self.liveness = NodeLiveness(store, self.clock, readiness)
+        self.forwarder = HeartbeatForwarder(store, self.clock, NoRemoteManagers(store), readiness, self.liveness)
 
     def term(self) -> int:
         return self.leader_term
@@ -171,8 +174,8 @@ class Manager(Host):
 
     def _forward_heartbeats(self) -> None:
         """Forward received heartbeats to a manager that believes it leads, which may be a deposed leader."""
-        node_ids, heartbeats = sorted(self.liveness._unforwarded), self.liveness.acks.take_pending()
-        self.liveness._unforwarded.clear()
+        node_ids, heartbeats = sorted(self.forwarder._unforwarded), self.liveness.acks.take_pending()
+        self.forwarder._unforwarded.clear()
         leaders = [other for other in self.world.managers if other.leader_term and other is not self]
         if self.leader_term or not leaders:
             self.liveness.acks.record_leader_receipt(heartbeats, self.liveness.record_heartbeats(()))
@@ -187,7 +190,7 @@ class Manager(Host):
 
     def _run_leader_loops(self) -> None:
         state = self.state
-        for node_id, status in self.liveness.find_status_changes(self.view(), DEFAULT_GRACE_PERIOD).items():
+        for node_id, status in self.liveness.decide(self.view(), DEFAULT_GRACE_PERIOD).statuses.items():
             self.world.commit(self, [replace(state.nodes[node_id], status=status)])
         if state is not self._converged_state and self.world.rng.random() < 0.5:
             self._reconcile_placements()
@@ -427,14 +430,14 @@ class Worker(Host):
         ):
             manager.state = self.world.states[-1]  # read barrier
             self.session, self._last_contact_at = Session(manager, self.world.generations[manager.name]), self.world.now
-            manager.liveness.record_local_heartbeat(self.name)
+            manager.forwarder.record_heartbeat(self.name)
 
     def _on_heartbeat(self, session: Session, sent_at: float, accepted: Mapping[str, datetime]) -> None:
         """Handle a heartbeat on the manager, as a dispatcher session does."""
         manager, state = session.manager, session.manager.state
         if session.generation != self.world.generations[manager.name]:
             return
-        manager.liveness.record_local_heartbeat(self.name)
+        manager.forwarder.record_heartbeat(self.name)
         manager.liveness.acks.record_heartbeat(session.heartbeat, sent_at)
         manager.record_acceptance(self.name, accepted)
         if session.sent_placements != state.assigned_placements:

@@ -8,6 +8,7 @@ from typing import Any, cast
 
 from common.errors import ShoalError, Unavailable
 from manager.dispatcher.dispatcher import Dispatcher
+from manager.dispatcher.failure_detection import LocalManager
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, NoRemoteManagers
 from manager.loops.all import create_control_loops
 from manager.loops.driver import ControlLoopDriver
@@ -38,6 +39,7 @@ class Manager:
             other_managers=_OtherManagers(self.store, log, network, consensus, managers),
             clock=loop.time,
             probe_host=partial(network.probe, process.host),
+            manager=LocalManager(process.host),
         )
         loops = create_control_loops(
             heartbeat_age=self.dispatcher.heartbeat_age,

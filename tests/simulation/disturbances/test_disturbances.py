@@ -6,7 +6,7 @@ from typing import NamedTuple
 import pytest
 
 from common.protocol.registry_api import AcceptedDigest
-from manager.dispatcher import liveness
+from manager.dispatcher import failure_detection, liveness
 from manager.scheduling.scheduler import chooser
 from tests.simulation.disturbances import images
 from tests.simulation.disturbances.generate import SHAPES, generate_steps
@@ -37,7 +37,7 @@ BUGS = {
     ),
     "no-job-dies": InjectedBug(
         "cluster servers=2 sites=1 store=node2 job=node2; stall-daemon node2 12",
-        liveness,
+        failure_detection,
         "RESPONSIVE_HOST_GRACE_PERIOD",
         liveness.DEFAULT_GRACE_PERIOD,
     ),

@@ -8,11 +8,10 @@ from msgspec.structs import replace
 
 from common.model import SECOND, Cluster, Node, NodeDescription, NodeStatus
 from common.model.node import ClusterSpec, DispatcherConfig, NodeShutdown
-from common.protocol.wire import Hello
+from manager.dispatcher.failure_detection import LocalManager
 from manager.dispatcher.host_probes import MAX_CONCURRENT_PROBES, HostProbe
 from manager.dispatcher.liveness import NodeLiveness
 from manager.dispatcher.readiness import ManagerReadiness
-from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
 from manager.store.store import open_store
@@ -42,17 +41,15 @@ def seconds_until_down(
 
     async def scenario(loop: virtual_time.VirtualTimeLoop) -> None:
         clock = loop.time
-        await asyncio.sleep(100)  # a time of 0 means "never"
         cluster = Cluster(id="c", spec=ClusterSpec(dispatcher=DispatcherConfig(heartbeat_period=period * SECOND)))
         dead = (
             replace(NODE, id=f"d{n}", description=NodeDescription(peer_address="dead:1")) for n in range(dead_nodes)
         )
         async with open_store(InMemoryConsensusLog()) as store:
             await store.commit([*map(PutObject, (cluster, node, *dead))])
-            liveness = NodeLiveness(store, clock, NoRemoteManagers(store), ManagerReadiness(store, clock), probe)
-            if is_local:
-                await liveness.register_node("n", Hello(node_id="n", description=node.description), "")
-            liveness.record_local_heartbeat("n")
+            manager = LocalManager("n" if is_local else "")
+            liveness = NodeLiveness(store, clock, ManagerReadiness(store, clock), manager, probe)
+            liveness.record_heartbeat("n")
             started_at = clock()
             detector = asyncio.create_task(liveness.run())
             async for _ in store.watch():

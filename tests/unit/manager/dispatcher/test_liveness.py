@@ -8,12 +8,14 @@ from common.errors import NotFound, Unavailable
 from common.model import AttachedContainer, Node, NodeDescription, NodeStatus
 from common.protocol import wire
 from common.protocol.wire import Hello
+from manager.dispatcher.heartbeat_forwarder import HeartbeatForwarder
 from manager.dispatcher.liveness import (
     CHECKS_PER_GRACE_PERIOD,
     NodeLiveness,
     compute_heartbeat_timing,
     current_heartbeat_timing,
 )
+from manager.dispatcher.node_registration import NodeRegistrar
 from manager.dispatcher.readiness import FAILURE_TOLERANCE, ManagerReadiness
 from manager.store.base import PutObject
 from manager.store.memory_log import InMemoryConsensusLog
@@ -61,22 +63,24 @@ class LivenessHarness:
         self.clock = FakeClock()
         self.peers = FakePeerManagers()
         self.readiness = ManagerReadiness(store, self.clock)
-        self.liveness = NodeLiveness(store, self.clock, self.peers, self.readiness)
+        self.liveness = NodeLiveness(store, self.clock, self.readiness)
+        self.forwarder = HeartbeatForwarder(store, self.clock, self.peers, self.readiness, self.liveness)
+        self.registrar = NodeRegistrar(store, self.forwarder)
 
     def advance(self, seconds: float, *live_nodes: str) -> dict[str, NodeStatus]:
         changes: dict[str, NodeStatus] = {}
         for _ in range(round(seconds / GRACE * CHECKS_PER_GRACE_PERIOD)):
             self.clock.now += GRACE / CHECKS_PER_GRACE_PERIOD
             for node in live_nodes:
-                self.liveness.record_local_heartbeat(node)
+                self.forwarder.record_heartbeat(node)
             self.liveness.restart_grace_if_stalled(GRACE)
-            changes |= self.liveness.find_status_changes(self.store.view(), GRACE)
+            changes |= self.liveness.decide(self.store.view(), GRACE).statuses
         return changes
 
     def freeze(self, seconds: float) -> dict[str, NodeStatus]:
         self.clock.now += seconds
         self.liveness.restart_grace_if_stalled(GRACE)
-        return self.liveness.find_status_changes(self.store.view(), GRACE)
+        return dict(self.liveness.decide(self.store.view(), GRACE).statuses)
 
     async def put_status(self, **status: str) -> None:
         node = self.store.view().get(Node, "n")
@@ -92,7 +96,7 @@ async def harness() -> AsyncIterator[LivenessHarness]:
     async with open_store(InMemoryConsensusLog()) as opened:
         liveness_harness = LivenessHarness(opened)
         await liveness_harness.put_status(state="ready", addr="10.0.0.9")
-        assert liveness_harness.liveness.find_status_changes(opened.view(), GRACE) == {}
+        assert liveness_harness.liveness.decide(opened.view(), GRACE).statuses == {}
         yield liveness_harness
 
 
@@ -156,45 +160,45 @@ async def test_newly_joined_node_gets_a_full_grace_period(harness: LivenessHarne
 
 
 async def test_follower_relays_each_heartbeat_once(harness: LivenessHarness) -> None:
-    harness.liveness.record_local_heartbeat("b")
-    harness.liveness.record_local_heartbeat("a")
-    await harness.liveness.forward_heartbeats()
-    await harness.liveness.forward_heartbeats()
+    harness.forwarder.record_heartbeat("b")
+    harness.forwarder.record_heartbeat("a")
+    await harness.forwarder.forward_heartbeats()
+    await harness.forwarder.forward_heartbeats()
     assert harness.peers.forwarded == [["a", "b"]]
 
 
 async def test_failed_heartbeat_relay_is_retried(harness: LivenessHarness) -> None:
     harness.peers.partitioned = True
-    harness.liveness.record_local_heartbeat("a")
+    harness.forwarder.record_heartbeat("a")
     with pytest.raises(Unavailable):
-        await harness.liveness.forward_heartbeats()
+        await harness.forwarder.forward_heartbeats()
     assert harness.readiness.unready_reason == ""
     harness.clock.now += GRACE * 0.5
     assert harness.readiness.unready_reason == "this manager cannot forward heartbeats to the leader"
     harness.peers.partitioned = False
-    harness.liveness.record_local_heartbeat("b")
-    await harness.liveness.forward_heartbeats()
+    harness.forwarder.record_heartbeat("b")
+    await harness.forwarder.forward_heartbeats()
     assert (harness.peers.forwarded, harness.readiness.unready_reason) == ([["a", "b"]], "")
 
 
 async def test_without_leader_heartbeats_are_buffered_and_readiness_times_out(harness: LivenessHarness) -> None:
     harness.peers.leader_address = None
-    harness.liveness.record_local_heartbeat("a")
-    await harness.liveness.forward_heartbeats()
+    harness.forwarder.record_heartbeat("a")
+    await harness.forwarder.forward_heartbeats()
     assert harness.readiness.unready_reason == ""
     harness.clock.now += FAILURE_TOLERANCE
     assert harness.readiness.unready_reason
     harness.peers.leader_address = "10.0.0.1:2377"
-    await harness.liveness.forward_heartbeats()
+    await harness.forwarder.forward_heartbeats()
     assert (harness.peers.forwarded, harness.readiness.unready_reason) == ([["a"]], "")
 
 
 async def test_leader_does_not_relay_heartbeats(harness: LivenessHarness) -> None:
     harness.peers.leader_address = ""
-    harness.liveness.record_local_heartbeat("a")
-    await harness.liveness.forward_heartbeats()
+    harness.forwarder.record_heartbeat("a")
+    await harness.forwarder.forward_heartbeats()
     harness.peers.leader_address = "10.0.0.1:2377"
-    await harness.liveness.forward_heartbeats()
+    await harness.forwarder.forward_heartbeats()
     assert harness.peers.forwarded == []
 
 
@@ -203,12 +207,12 @@ async def test_leader_is_notified_of_session_before_node_becomes_ready(harness: 
     await harness.put_status(state="down")
     hello = Hello(node_id="n", description=NodeDescription(hostname="box"), instance="i")
     with pytest.raises(Unavailable):
-        await harness.liveness.register_node("n", hello, "")
+        await harness.registrar.register_node("n", hello, "")
     node = harness.store.view().get(Node, "n")
     assert node is not None
     assert node.status.state == "down"
     harness.peers.partitioned = False
-    await harness.liveness.register_node("n", hello, "10.0.0.9")
+    await harness.registrar.register_node("n", hello, "10.0.0.9")
     node = harness.store.view().get(Node, "n")
     assert node is not None
     assert (node.description.hostname, node.status, node.instance) == (
@@ -217,8 +221,8 @@ async def test_leader_is_notified_of_session_before_node_becomes_ready(harness: 
         "i",
     )
     revision = harness.store.view().revision
-    await harness.liveness.update_description("n", NodeDescription(hostname="box"))
-    await harness.liveness.update_description("gone", NodeDescription(hostname="box"))
+    await harness.registrar.update_description("n", NodeDescription(hostname="box"))
+    await harness.registrar.update_description("gone", NodeDescription(hostname="box"))
     assert harness.store.view().revision == revision
 
 
@@ -230,7 +234,7 @@ async def test_stale_attached_containers_are_removed_on_new_session(harness: Liv
     )
     await harness.store.commit([PutObject(Node(id="n", version=node.version, attached_containers=[current, stale]))])
     hello = Hello(node_id="n", description=NodeDescription(), attached_containers=["here", "new"])
-    await harness.liveness.register_node("n", hello, "")
+    await harness.registrar.register_node("n", hello, "")
     node = harness.store.view().get(Node, "n")
     assert node is not None
     assert node.attached_containers == [current]
@@ -275,7 +279,7 @@ async def test_heartbeat_age_of_unseen_node_counts_from_start_of_leadership(harn
 
 
 async def test_heartbeat_age_resets_in_a_new_term(harness: LivenessHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    harness.liveness.record_local_heartbeat("n")
+    harness.forwarder.record_heartbeat("n")
     harness.advance(30)
     for term, age in ((0, 0.0), (7, 0.0)):
         monkeypatch.setattr(harness.store, "term", lambda term=term: term)
@@ -291,7 +295,7 @@ async def test_heartbeat_age_excludes_time_that_leader_was_suspended(harness: Li
     assert harness.liveness.heartbeat_age("n") == 10.0
     harness.advance(10)
     assert harness.liveness.heartbeat_age("n") == 20.0
-    harness.liveness.record_local_heartbeat("n")
+    harness.forwarder.record_heartbeat("n")
     harness.advance(5)
     assert harness.liveness.heartbeat_age("n") == 5.0
 

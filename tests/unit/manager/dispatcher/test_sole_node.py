@@ -1,7 +1,6 @@
 """A sole node's checks are rare, and a second node brings back the cluster's timing."""
 
 import asyncio
-from unittest.mock import Mock
 
 import pytest
 
@@ -36,7 +35,7 @@ def test_second_node_that_fails_right_after_joining_is_down_after_the_grace_peri
     async def run_scenario(loop: virtual_time.VirtualTimeLoop) -> None:
         async with open_store(InMemoryConsensusLog()) as store, asyncio.TaskGroup() as group:
             await store.commit([PutObject(Node(id="first", spec=NodeSpec(role="manager")))])
-            liveness = NodeLiveness(store, loop.time, Mock(), ManagerReadiness(store, loop.time))
+            liveness = NodeLiveness(store, loop.time, ManagerReadiness(store, loop.time))
             running = group.create_task(liveness.run())
             await asyncio.sleep(aligned_delay(IDLE_POLL_INTERVAL) + 0.1)
 
