@@ -34,7 +34,8 @@ from common.model.volume_placement import TimeoutChange
 from common.project_paths import stack_of_project_volume
 from manager.loops.base import Requeue
 from manager.loops.volumes import volume_moves
-from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges, decide_failover
+from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges
+from manager.loops.volumes.failover_groups import decide_group_failovers
 from manager.scheduling.scheduler.replicas import (
     can_host_volumes,
     next_replica_check,
@@ -97,7 +98,7 @@ class VolumePlacementLoop:
         before, after = change.before, change.after
         match change.object:
             case Service(id=id):
-                same = isinstance(before, Service) and isinstance(after, Service) and before.spec == after.spec
+                same = _relevant_service_fields(before) == _relevant_service_fields(after)
                 return () if same or after is None else (f"service:{id}",)
             case Node(id=id):
                 if _relevant_node_fields(before) == _relevant_node_fields(after):
@@ -171,8 +172,9 @@ class VolumePlacementLoop:
                 kept.append(member)
 
         refreshed = [_refresh_placement(view, member) for member in kept]
-        decision = decide_failover(view, refreshed, self._ages, promoted)
+        decisions = decide_group_failovers(view, refreshed, self._ages, promoted)
         for member, current in zip(kept, refreshed, strict=True):
+            decision = decisions[member.spec.name]
             updated = _apply_decision(view, current, decision)
             updated = _follow_group_if_empty(view, updated, kept)
             if member.spec.name not in decision.successors and not describe_placement_conflict(view, updated):
@@ -274,6 +276,10 @@ def _placement_changes(
         checks.append(view.now + timedelta(seconds=decision.recheck_after + REQUEUE_MARGIN))
     if future := [at for at in checks if at and at > view.now]:
         yield Requeue(f"home:{placement.id}", min(future))
+
+
+def _relevant_service_fields(service: object) -> object:
+    return (service.spec, service.stopped) if isinstance(service, Service) else None
 
 
 def _relevant_node_fields(node: object) -> object:

@@ -1,7 +1,8 @@
 """Finds what ties the tasks of colocated volumes to their primary, so that a failover would lose writes and still not start them.
 
 The failover decision (manager/loops/volumes/failover_decision.py) applies these rules to the data that exists. `plan` and `status`
-apply them to the data that a stack declares (manager/stacks/volumes/failover_blockers.py).
+apply them to the data that a stack declares (manager/stacks/volumes/failover_blockers.py). The data of a job or a stopped service
+that only reads a volume does not tie it (manager/state/volumes/idle_readers.py).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from common.model import Node, TaskSpec, VolumePlacement
 from manager.scheduling.scheduler.filters import external_volumes
 from manager.scheduling.scheduler.pins import list_volume_anchors
 from manager.scheduling.scheduler.replicas import failover_candidates
+from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.slot_pins import repin_command
 from manager.state.volumes.volumes import (
     desired_placement_spec,
@@ -19,7 +21,6 @@ from manager.state.volumes.volumes import (
     is_node_ready,
     may_start_empty,
     nodes_with_volume,
-    services_pinned_to_volume,
 )
 from manager.store.base import StoreView
 
@@ -77,7 +78,7 @@ def _describe_anchor(view: StoreView, placement: VolumePlacement) -> str:
 
 def _describe_external_volume(view: StoreView, volumes: Sequence[VolumePlacement]) -> str:
     primaries = {placement.primary for placement in volumes}
-    services = {service.id: service for p in volumes for service, _ in services_pinned_to_volume(view, p.spec.name)}
+    services = {service.id: service for p in volumes for service, _ in find_failover_users(view, p.spec.name)}
     for service in services.values():
         for name, node in find_lone_external_volumes(view, service.spec.task_template):
             if node.id in primaries:

@@ -39,6 +39,7 @@ from manager.state.volumes.colocation import (
     has_socket_link,
 )
 from manager.state.volumes.group_locations import find_socket_group_node
+from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.slot_pins import (
     current_slot_pin,
     current_slot_pins,
@@ -159,13 +160,17 @@ class VolumeAnchor(NamedTuple):
 
 
 def list_volume_anchors(view: StoreView, volume: str) -> Iterator[VolumeAnchor]:
+    """Yield the anchors of the volume's users. That of an idle reader counts only while its node is ready."""
+    failover_users = {service.id for service, _ in find_failover_users(view, volume)}
     for service, mount in services_pinned_to_volume(view, volume):
         slot = slot_of_volume(view, mount.source, volume)
         for stored in view.find(SlotPin, "service", service.spec.name):
             if slot not in ("", str(stored.slot)):
                 continue
             pin = current_slot_pin(view, service, stored.slot)
-            if pin and (data := _describe_immovable_data(view, pin, service.spec.task_template)):
+            if pin is None or not (service.id in failover_users or is_node_ready(view, pin.node_id)):
+                continue
+            if data := _describe_immovable_data(view, pin, service.spec.task_template):
                 yield VolumeAnchor(service, pin, data)
 
 

@@ -7,11 +7,12 @@ neither does a slot that has never started. A node of an earlier release cannot 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from common.model import Node, Service, SlotPin, TaskSpec
 from common.model.feature_gates import HOST_PATH_REPORTS
+from common.model.shared import Mount
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.scheduling.scheduler.usage import NodeLoad
@@ -22,7 +23,7 @@ from manager.state.volumes.slot_pins import (
     read_only_local_paths,
     repin_command,
 )
-from manager.state.volumes.volumes import services_pinned_to_volume, slot_of_volume
+from manager.state.volumes.volumes import slot_of_volume
 from manager.store.base import StoreView
 
 
@@ -101,9 +102,11 @@ def has_read_only_paths(view: StoreView, service: Service, slot: int, node: Node
     return requirement is None or not requirement.find_lacking_path(node)
 
 
-def find_volume_path_requirements(view: StoreView, volume: str) -> Iterator[PathRequirement]:
-    """Yield the requirements of the tasks that would follow the volume to another node."""
-    for service, mount in services_pinned_to_volume(view, volume):
+def find_volume_path_requirements(
+    view: StoreView, volume: str, users: Iterable[tuple[Service, Mount]]
+) -> Iterator[PathRequirement]:
+    """Yield the requirements of these users' tasks, which would follow the volume to another node."""
+    for service, mount in users:
         slot = slot_of_volume(view, mount.source, volume)
         for pin in view.find(SlotPin, "service", service.spec.name):
             if slot not in ("", str(pin.slot)):

@@ -12,6 +12,7 @@ from datetime import datetime, timedelta
 
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
 from common.model.feature_gates import SLOT_VOLUME_MOVES
+from common.model.shared import Mount
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_volume_anchor
@@ -23,6 +24,7 @@ from manager.state.images.standby import lacks_standby_image
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.volumes.group_locations import find_socket_group_volumes
+from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.volume_lineage import find_replica_states, has_current_replica
 from manager.state.volumes.volumes import (
     find_stable_version_volumes,
@@ -42,25 +44,29 @@ def can_host_volumes(node: Node | None) -> bool:
 
 
 def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    """Return whether the node satisfies the placement constraints of all services that use the volume."""
+    """Return whether the node satisfies the placement constraints of the services that fail over with the volume."""
+    return _satisfies_users(placement, node, find_failover_users(view, placement.spec.name))
+
+
+def _satisfies_users(placement: VolumePlacement, node: Node, users: Iterable[tuple[Service, Mount]]) -> bool:
     if placement.owner and SLOT_VOLUME_MOVES not in node.description.features:
         return False
-    return all(
-        node_satisfies_placement(node, service.spec.task_template)
-        for service, _ in services_pinned_to_volume(view, placement.spec.name)
-    )
+    return all(node_satisfies_placement(node, service.spec.task_template) for service, _ in users)
 
 
 def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether all services that use the volume could follow it to the node. A replica needs only their constraints."""
-    return _suits_services(view, placement, node) and not find_volume_anchor(view, placement.spec.name, node.id)
+    users = [*services_pinned_to_volume(view, placement.spec.name)]
+    return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
 
 
-def _suits_services(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    """Return whether the node satisfies the constraints of the volume's services, and has their read-only host paths."""
-    if not satisfies_constraints(view, placement, node):
+def _suits_users(
+    view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
+) -> bool:
+    """Return whether the node satisfies the constraints of these users of the volume, and has their read-only host paths."""
+    if not _satisfies_users(placement, node, users):
         return False
-    requirements = find_volume_path_requirements(view, placement.spec.name)
+    requirements = find_volume_path_requirements(view, placement.spec.name, users)
     return node.id == placement.primary or not any(each.find_lacking_path(node) for each in requirements)
 
 
@@ -129,17 +135,21 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
         key=lambda id: (not has_current_replica(placement, id), id),
     )
     # The only manager comes last: while it is down, its replica cannot renew the primary's lease, so the writers are fenced.
-    # Only a node that lacks a read-only host path is worse, because the volume cannot fail over to it.
+    # Only a node that one of the volume's services cannot use is worse, such as one that lacks a read-only host path.
     manager_id = manager.id if (manager := find_sole_manager(view)) else ""
-    requirements = [*find_volume_path_requirements(view, placement.spec.name)]
+    users = [*services_pinned_to_volume(view, placement.spec.name)]
+    requirements = [*find_volume_path_requirements(view, placement.spec.name, users)]
 
-    def lacks_path(id: str) -> bool:
+    def excludes_user(id: str) -> bool:
         node = view.get(Node, id)
-        return node is not None and any(each.is_known_to_lack_path(node) for each in requirements)
+        if node is None:
+            return False
+        lacks_path = any(each.is_known_to_lack_path(node) for each in requirements)
+        return lacks_path or not _satisfies_users(placement, node, users)
 
-    is_short = sum(id != manager_id and not lacks_path(id) for id in retained) < count
+    is_short = sum(id != manager_id and not excludes_user(id) for id in retained) < count
     new = [node.id for node in _rank_candidates(view, placement, retained, preferred)] if is_short else []
-    desired = sorted((*retained, *new), key=lambda id: (lacks_path(id), id == manager_id))[:count]
+    desired = sorted((*retained, *new), key=lambda id: (excludes_user(id), id == manager_id))[:count]
     # The target of a move replaces no replica, because it is about to become the primary.
     lasting = [id for id in desired if has_current_replica(placement, id) and id != placement.move_target]
     if len(lasting) < count:
@@ -217,7 +227,7 @@ def rank_failover_nodes(
 ) -> dict[str, int]:
     """Rank the nodes with data of these colocated volumes, by node ID. Higher is better, and the criteria are, in order:
 
-    1. Accepts their tasks: it is active, and no pin keeps one of them on another node.
+    1. Accepts their tasks: it is active, and suits all of their services, including idle readers.
     2. Is the primary of a volume that has a hard or soft link to them.
     3. Has the images of their services.
     4. Is the primary of the fewest volumes.
@@ -230,10 +240,13 @@ def rank_failover_nodes(
 
     def rank(node_id: str) -> tuple[bool, bool, bool, int, str]:
         node = view.get(Node, node_id)
-        is_active = node is not None and node.spec.availability == "active"
         volumes = view.size(VolumePlacement, "primary", node_id) + promotions[node_id]
         has_images = node is not None and not any(lacks_standby_image(node, id) for id in service_ids)
-        accepts_tasks = is_active and not any(find_volume_anchor(view, each.spec.name, node_id) for each in group)
+        accepts_tasks = (
+            node is not None
+            and node.spec.availability == "active"
+            and all(can_be_primary(view, each, node) for each in group)
+        )
         return accepts_tasks, node_id in linked_primaries, has_images, -volumes, node_id
 
     node_ids = {node_id for placement in group for node_id in placement.states}
@@ -252,8 +265,9 @@ def _linked_volumes(view: StoreView, group: Sequence[VolumePlacement]) -> Iterat
 def failover_candidates(view: StoreView, placement: VolumePlacement, ranks: Mapping[str, int]) -> Iterator[Node]:
     """Yield the nodes that have a replica and suit its services, newest data first. The `ranks` of `rank_failover_nodes` break ties."""
     replicas = find_replica_states(view, placement)
+    users = find_failover_users(view, placement.spec.name)
     for id in sorted(replicas, key=lambda id: (replicas[id].snapshot_order(), ranks.get(id, 0), id), reverse=True):
-        if (node := view.get(Node, id)) is not None and _suits_services(view, placement, node):
+        if (node := view.get(Node, id)) is not None and _suits_users(view, placement, node, users):
             yield node
 
 

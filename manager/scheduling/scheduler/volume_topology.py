@@ -16,8 +16,9 @@ from common.specs.volume_labels import (
 from common.specs.volume_placement import has_volume_affinity
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, summarize_names
+from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.replication_speed import slow_sync_findings
-from manager.state.volumes.volumes import find_volume_placement, services_pinned_to_volume, volumes_for_mount_source
+from manager.state.volumes.volumes import find_volume_placement, volumes_for_mount_source
 from manager.store.base import StoreView
 
 ADD_MANAGERS_HINT = "use `shoal node promote` to reach 3 managers"
@@ -79,8 +80,11 @@ def _parse_mount_settings(mount: Mount) -> VolumePlacementSpec:
 
 
 def _find_users(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> list[ServiceSpec]:
-    others = (service.spec for service, _ in services_pinned_to_volume(view, volume.name))
-    return [spec, *(other for other in others if other.name != spec.name)]
+    """Return the specs whose placement restricts the volume's replicas. `spec` may not be stored yet."""
+    others = [service.spec for service, _ in find_failover_users(view, volume.name) if service.spec.name != spec.name]
+    mounts = (mount for mount in _find_placed_mounts(spec) if mount.source == volume.name)
+    is_reading_job = spec.mode.replicated_job is not None and all(mount.read_only for mount in mounts)
+    return others if others and is_reading_job else [spec, *others]
 
 
 def _find_eligible_nodes(view: StoreView, users: Sequence[ServiceSpec]) -> list[Node]:

@@ -25,6 +25,7 @@ from manager.scheduling.scheduler.filters import ConstraintFilter
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.stacks.volumes.failover_fix import FailoverFix
 from manager.state.tasks.specs import task_spec
+from manager.state.volumes.idle_readers import find_failover_users
 from manager.state.volumes.slot_pins import has_pinned_ports, is_pinnable, node_local_ports, written_local_paths
 from manager.state.volumes.volumes import pinned_volume_sources
 from manager.store.base import StoreView
@@ -89,7 +90,7 @@ def _summarize(service: Service, blockers: Sequence[_Blocker], lines: list[str])
 def _find_blocked_neighbors(
     view: StoreView, services: Sequence[Service], blocked: Sequence[BlockedService]
 ) -> Iterator[BlockedService]:
-    """Yield the services that shared volumes keep on the node of a blocked service."""
+    """Yield the services that shared volumes keep on the node of a blocked service. An idle reader keeps none there."""
     volumes = {service.spec.name: pinned_volume_sources(view, service.spec) for service in services}
     users: dict[str, list[Service]] = {}
     for service in services:
@@ -101,13 +102,21 @@ def _find_blocked_neighbors(
     while pending:
         cause = pending.pop()
         for volume in volumes[cause.name]:
+            if volume not in users or _is_left_behind(view, cause.name, volume):
+                continue
             blocker = _Blocker(f"it shares volume {volume} with service {cause.key}", "Fix that service")
-            for service in users.pop(volume, ()):
+            for service in users.pop(volume):
                 if service.spec.name not in listed:
                     neighbor = _summarize(service, [blocker], [])
                     listed.add(neighbor.name)
                     pending.append(neighbor)
                     yield neighbor
+
+
+def _is_left_behind(view: StoreView, service_name: str, source: str) -> bool:
+    """Return whether the volume of a mount source fails over without the service."""
+    users = find_failover_users(view, SLOT_TEMPLATE.sub("1", source))
+    return all(service.spec.name != service_name for service, _ in users)
 
 
 class _BlockerFinder:

@@ -20,12 +20,13 @@ manager/scheduling/scheduler/pins.py decides on which node a group runs.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from enum import Enum, auto
 from typing import NamedTuple
 
 from common.compose.names import STACK_LABEL
 from common.model import Network, Service, Task, VolumePlacement
+from common.model.shared import Mount
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
 from common.specs.volume_names import SLOT_TEMPLATE
@@ -42,6 +43,8 @@ from manager.store.base import StoreView
 from manager.store.host_path_keys import overlap_keys
 
 _ALL_SLOTS = ""
+
+VolumeUserFinder = Callable[[StoreView, str], Iterable[tuple[Service, Mount]]]  # takes the volume's name
 
 
 class Link(Enum):
@@ -65,12 +68,18 @@ class ColocationGroup(NamedTuple):
     soft_links: list[Link]
 
 
-def find_group(view: StoreView, service: Service, links: Collection[Link], slot: str = _ALL_SLOTS) -> ColocationGroup:
+def find_group(
+    view: StoreView,
+    service: Service,
+    links: Collection[Link],
+    slot: str = _ALL_SLOTS,
+    find_users: VolumeUserFinder = services_pinned_to_volume,
+) -> ColocationGroup:
     """Return the group of the service, or of one of its slots. The service is the group's first member."""
     stack = service.spec.labels.get(STACK_LABEL, "")
     if not _may_have_links(view, service, stack):
         return ColocationGroup([service], [], [], [])
-    return _GroupSearch(view, links, stack).run(service, slot)
+    return _GroupSearch(view, links, stack, find_users).run(service, slot)
 
 
 def _may_have_links(view: StoreView, service: Service, stack: str) -> bool:
@@ -80,15 +89,17 @@ def _may_have_links(view: StoreView, service: Service, stack: str) -> bool:
     return bool(view.size(Service, "loopback", stack) or view.size(Service, "docker_socket", stack))
 
 
-def colocated_volumes(view: StoreView, placement: VolumePlacement) -> list[VolumePlacement]:
-    """Return the placements that move together with `placement`. The list includes it, and is the same for each of them."""
+def colocated_volumes(
+    view: StoreView, placement: VolumePlacement, find_users: VolumeUserFinder = services_pinned_to_volume
+) -> list[VolumePlacement]:
+    """Return the placements that move together with `placement`. The list includes it, and by default is the same for each of them."""
     own_name = placement.spec.name
-    user = next(services_pinned_to_volume(view, own_name), None)
+    user = next(iter(find_users(view, own_name)), None)
     if user is None:
         return [placement]
 
     service, mount = user
-    group = find_group(view, service, VOLUME_LINKS, slot_of_volume(view, mount.source, own_name))
+    group = find_group(view, service, VOLUME_LINKS, slot_of_volume(view, mount.source, own_name), find_users)
     placements = {name: find_volume_placement(view, name) for name in sorted(group.volumes)}
     placements[own_name] = placement
     return [found for found in placements.values() if found]
@@ -97,8 +108,9 @@ def colocated_volumes(view: StoreView, placement: VolumePlacement) -> list[Volum
 class _GroupSearch:
     """Searches breadth-first, and follows each volume, host path and soft link once. Soft links apply only within `stack`."""
 
-    def __init__(self, view: StoreView, links: Collection[Link], stack: str) -> None:
+    def __init__(self, view: StoreView, links: Collection[Link], stack: str, find_users: VolumeUserFinder) -> None:
         self._view = view
+        self._find_users = find_users
         self._links = links
         self._soft_members = {link: _soft_link_members(view, link, stack) for link in links}
         self._queue: list[tuple[Service, str]] = []
@@ -149,7 +161,7 @@ class _GroupSearch:
             if name in self._volumes or "{{" in name:  # other templates vary by node or task
                 continue
             self._volumes[name] = None
-            for other, mount in services_pinned_to_volume(self._view, name):
+            for other, mount in self._find_users(self._view, name):
                 other_slot = slot_of_volume(self._view, mount.source, name)
                 if other_slot == _ALL_SLOTS or Link.SLOT_VOLUME in self._links:
                     self._add(other, other_slot)

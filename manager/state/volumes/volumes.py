@@ -408,8 +408,21 @@ def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
     elif placement.spec.reprovision:
         replacement = "an empty volume"
     else:
-        return ""
+        return _describe_left_behind_volume(view, placement)
     return f", and will fail over to {replacement} after {seconds}s{_describe_unaccepted_timeout(view, placement)}"
+
+
+def _describe_left_behind_volume(view: StoreView, placement: VolumePlacement) -> str:
+    """Return a sentence with the next step if a user of this unreachable volume has another one on a ready node. Or return ""."""
+    name = placement.spec.name
+    siblings = (each for service, _ in services_pinned_to_volume(view, name) for each in placed_volume_names(service))
+    for sibling in siblings:
+        other = find_volume_placement(view, sibling)
+        node = view.get(Node, other.primary) if other else None
+        if node is not None and node.status.state == "ready":
+            command = f"shoal volume choose {name} {node_name(node)} --empty"
+            return f". Start the node, or run `{command}` to continue without that data"
+    return ""
 
 
 def _describe_unaccepted_timeout(view: StoreView, placement: VolumePlacement) -> str:

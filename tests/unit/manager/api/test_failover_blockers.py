@@ -110,6 +110,17 @@ async def test_constraints_ports_and_shared_volumes_are_listed(manager: Api) -> 
     assert "port 6379 is local to its node" in cache
 
 
+@pytest.mark.parametrize(("mount", "blocks_db"), [("data:/data:ro", False), ("data:/data", True)])
+async def test_job_blocks_the_database_only_if_it_writes(manager: Api, mount: str, blocks_db: bool) -> None:
+    job = service(mount, "plain:/archive", **{"x-shoal": {"schedule": "0 3 * * *"}})
+    expected = ["cache", "db"] if blocks_db else ["cache"]
+    assert [note.split()[1] for note in await plan(manager, job)] == expected
+
+    await deploy(manager, {**DB, "cache": job}, volumes=VOLUMES, ImageVolumes=IMAGE_VOLUMES)
+    status = await manager.get(STATUS_PATH, stack="shop")
+    assert len(status["CannotFailOver"]) == len(expected)
+
+
 async def test_status_lists_an_empty_image_volume_without_reporting_a_problem(manager: Api) -> None:
     request = {"services": {**DB, "cache": service()}, "volumes": VOLUMES, "ImageVolumes": IMAGE_VOLUMES}
     (note,) = failover_notes(await deploy(manager, **request))
