@@ -111,6 +111,11 @@ class Observations(NamedTuple):
         return self.is_within_grace(self.times.address_missing)
 
     @property
+    def mark(self) -> str:
+        """The status message of a node that is cut off."""
+        return ADDRESS_LOST_MESSAGE if self.has_lost_address else CUT_OFF_MESSAGE
+
+    @property
     def hears_no_other_node(self) -> bool:
         return bool(self.manager.node_id) and not self.is_recent(self.times.remote_heartbeat)
 
@@ -124,7 +129,7 @@ class FailureDecision(NamedTuple):
 
 
 def detect_failures(view: StoreView, facts: Observations) -> FailureDecision:
-    """Apply the rules. A node that sends its heartbeats costs one lookup."""
+    """Apply the rules in one pass over the nodes, and examine only the silent ones further."""
     statuses = {}
     suspects = []
     heartbeats = facts.times.heartbeats
@@ -132,6 +137,8 @@ def detect_failures(view: StoreView, facts: Observations) -> FailureDecision:
     grace_cutoff = facts.now - facts.grace
     for node in view.all(Node):
         heard_at = heartbeats.get(node.id, NEVER)
+        if heard_at > suspicion_cutoff and node.status.state == "ready" and not node.status.message:
+            continue  # by far the most common case
         if heard_at > grace_cutoff and node.status.is_silent:
             statuses[node.id] = replace(node.status, state="ready", message="")
         elif heard_at <= suspicion_cutoff and node.status.state != "down":
@@ -140,6 +147,10 @@ def detect_failures(view: StoreView, facts: Observations) -> FailureDecision:
     facts = facts._replace(wait=_end_wait_on_contact(facts))
     if _should_start_wait(view, suspects, facts):
         facts = facts._replace(wait=CutOffWait(facts.now, facts.now + MAX_CUT_OFF_WAIT))
+
+    if facts.is_waiting:
+        mark = facts.mark
+        suspects = [node for node in suspects if node.status.message != mark]
 
     probes = {}
     for node in suspects:
@@ -159,9 +170,8 @@ def _decide_status(node: Node, facts: Observations) -> NodeStatus | None:
     if not is_awaited and _has_timed_out(node, facts):
         return replace(node.status, state="down", message=_announced_absence(node) or "heartbeat failure")
 
-    mark = ADDRESS_LOST_MESSAGE if facts.has_lost_address else CUT_OFF_MESSAGE
-    if node.status.message != mark and (is_awaited or node.status.is_cut_off):
-        return replace(node.status, message=mark)
+    if node.status.message != facts.mark and (is_awaited or node.status.is_cut_off):
+        return replace(node.status, message=facts.mark)
     return None
 
 

@@ -35,12 +35,15 @@ def record_timelines(
     has_heard_workers: bool = True,
     from_backup: bool = False,
     heartbeat_interval: int = 1,
+    responding_host: str = "",
     observe: Callable[[StoreView], None] = lambda view: None,
 ) -> dict[str, Timeline]:
     """Silence each worker and its host for so many seconds, and return how the status of each changed."""
     timelines: dict[str, Timeline] = {id: [] for id in silences}
 
-    async def probe(_: str) -> bool:
+    async def probe(address: str) -> bool:
+        if address == f"{responding_host}:7946":
+            return True
         await asyncio.sleep(1)
         return False
 
@@ -136,6 +139,10 @@ def test_nodes_that_return_one_by_one_go_from_cut_off_to_ready() -> None:
         "c": [(5, CUT_OFF_MESSAGE), (78, READY)],
         "d": [(5, CUT_OFF_MESSAGE), (83, DOWN)],
     }
+
+
+def test_host_that_responds_before_its_heartbeats_gives_the_others_time_to_reconnect() -> None:
+    assert record_timelines({"a": 8, "b": 11}, responding_host="a") == {"a": [], "b": []}
 
 
 def test_node_with_irregular_heartbeats_does_not_hide_a_dead_one() -> None:

@@ -138,6 +138,12 @@ def test_rule_6_restarts_of_the_grace_period_are_limited(grace: float, limit: fl
     assert decide(limit, [A, B], **facts).statuses == {"b": DOWN}
 
 
+def test_rule_6_limit_of_a_marked_node_counts_from_the_end_of_the_wait() -> None:
+    facts: dict[str, Any] = {"heartbeats": {"a": 87, "b": 0}, "contact_regained": 87, "wait": CutOffWait(5, 70)}
+    assert decide(87.9, [A, node("b", CUT_OFF)], **facts).statuses == {}
+    assert decide(88, [A, node("b", CUT_OFF)], **facts).statuses == {"b": DOWN}
+
+
 def test_rule_7_wait_starts_when_several_missing_nodes_would_be_down() -> None:
     assert decide(4.9, [A, B]).wait == NO_WAIT
     assert decide(5, [A, B]).wait == WAIT
