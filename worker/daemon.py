@@ -378,6 +378,7 @@ class WorkerDaemon:
                 self._standby_images,
                 self._host_paths,
                 self._disk_monitor,
+                self._disk_hangs,
                 self._node_health,
                 OverdueDutyReporter(duty_ledger()),
                 self._membership,

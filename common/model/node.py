@@ -117,6 +117,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `devices`: the names of its CDI devices; None for an earlier release.
     - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so new tasks prefer other nodes.
     - `disk_full`: the disk of its data or of its volumes has no free blocks or inodes.
+    - `read_only_directory`: a data directory whose disk is read-only. The node disconnects after a minute of that.
     - `volume_pool_failed`: XFS has shut its volume pool down. The node disconnects after reporting this.
     - `is_leaving`: it is about to leave the cluster, so its silence is no stall.
     - `overdue_duties`: the daemon's duties that keep failing or make no progress.
@@ -172,6 +173,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     free_space: int | None = field(name="Room", default=None)
     disk_pressure: bool = False
     disk_full: bool = False
+    read_only_directory: str = ""
     volume_pool_failed: bool = False
     is_leaving: bool = False
     overdue_duties: list[OverdueDuty] = []

@@ -1,4 +1,4 @@
-"""Reports nodes that are short of disk space. For a stack, that is only a notice until a disk of one of its nodes is full."""
+"""Reports nodes that are short of disk space, or read-only. For a stack, a shortage is only a notice until a disk of its nodes is full."""
 
 from __future__ import annotations
 
@@ -14,10 +14,17 @@ from manager.store.base import StoreView
 _PRESSURE_TEXT = "this node is under disk pressure: its disk is nearly full, so new tasks prefer other nodes"
 _FULL_TEXT = "a disk of this node is full: it has no free space or no free inodes, so writes fail"
 _REMEDY = "on that node, check usage with `shoal system df`, and remove unused data with `shoal system prune -a`"
+READ_ONLY_REMEDY = "find the cause in `dmesg` on that node, and repair its file system or reboot it"
 
 
 def disk_findings(node: Node) -> Iterator[Finding]:
-    if node.description.disk_full:
+    if directory := node.description.read_only_directory:
+        text = (
+            f"the disk that holds {directory} is read-only, so writes fail. After a minute, the node disconnects, "
+            "and its tasks and replicated volumes fail over"
+        )
+        yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), text, READ_ONLY_REMEDY)
+    elif node.description.disk_full:
         yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), _FULL_TEXT, _REMEDY)
     elif node.description.disk_pressure:
         yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), _PRESSURE_TEXT, _REMEDY)
@@ -25,7 +32,7 @@ def disk_findings(node: Node) -> Iterator[Finding]:
 
 def full_disk_findings(view: StoreView, subjects: Iterable[object]) -> Iterator[Finding]:
     for node in _list_used_nodes(view, subjects):
-        if node.description.disk_full:
+        if node.description.disk_full or node.description.read_only_directory:
             yield from disk_findings(node)
 
 

@@ -11,7 +11,7 @@ from common.model import (
 from common.model.node import NodeCheckFailure
 from common.protocol.checkup import ERROR, WARNING, DoctorFinding
 from manager.findings.cut_off import cut_off_finding
-from manager.findings.disks import disk_findings
+from manager.findings.disks import READ_ONLY_REMEDY, disk_findings
 from manager.findings.finding import Category, Finding, Kind
 from manager.findings.overdue import overdue_findings
 from manager.findings.web_details import PORT_CONFLICT_HINT
@@ -106,6 +106,8 @@ def _release_findings(view: StoreView, node: Node) -> Iterator[Finding]:
 def _suggest_node_recovery(view: StoreView, node: Node) -> str:
     if node.description.volume_pool_failed:
         remedy = 'find the cause in `dmesg` on it and reboot it (see "Repair a pool" in docs/reference/disk.md)'
+    elif directory := node.description.read_only_directory:
+        remedy = f"the disk that holds {directory} is read-only: {READ_ONLY_REMEDY}"
     else:
         remedy = "check the machine and run `systemctl status shoald` on it, or repair it with `shoal cluster add HOST`"
         if managers := manager_addresses(view):

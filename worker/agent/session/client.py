@@ -74,7 +74,7 @@ class ManagerSession:
     announce_removal: Callable[[], bool]
     lease: VolumeLease
     volumes: TaskVolumes
-    require_working_disks: Callable[[], None]  # raises Unavailable while a disk hangs
+    require_working_disks: Callable[[], None]  # raises Unavailable while a disk hangs or stays read-only
 
     def __post_init__(self) -> None:
         self._instance = random_object_id()

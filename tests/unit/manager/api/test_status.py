@@ -294,7 +294,7 @@ async def test_unopened_port_is_reported_until_it_opens_but_changes_no_level(man
     assert (await manager.get(PATH, stack="shop"))["Notices"] == []
 
 
-async def describe_disk(manager: Api, node_id: str, **fields: bool) -> None:
+async def describe_disk(manager: Api, node_id: str, **fields: object) -> None:
     node = manager.store.view().get(Node, node_id) or Node(id=node_id)
     await manager.store.commit([PutObject(replace(node, description=replace(node.description, **fields)))])
 
@@ -309,6 +309,12 @@ async def test_low_disk_of_a_stacks_node_is_a_notice_until_it_is_full(manager: A
     await describe_disk(manager, NODE, disk_full=True)
     await assert_verdict(manager, "error", "a disk of this node is full")
     assert (await manager.get(PATH, stack="shop"))["Notices"] == []
+
+
+async def test_read_only_disk_of_a_stacks_node_is_an_error(manager: Api) -> None:
+    await deploy(manager)
+    await describe_disk(manager, NODE, read_only_directory="/var/lib/shoal")
+    await assert_verdict(manager, "error", "the disk that holds /var/lib/shoal is read-only")
 
 
 @pytest.mark.parametrize(
