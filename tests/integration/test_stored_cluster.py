@@ -41,7 +41,9 @@ from tests.harness.skips import skip_inapplicable
 pytestmark = pytest.mark.slow
 
 DEVELOPMENT_BUILDS = ("de89a830", "796f150c")  # of 0.2.0, without project volumes and stored pins
-RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510", "e7cec61f", "8e72853b")
+# Up to 0.6.0, a cached build step could be outdated, so the current code does not reuse it.
+OUTDATED_CACHE_RELEASES = (*DEVELOPMENT_BUILDS, "457761a4", "bd34eae9", "4744f510", "e7cec61f", "8e72853b")
+RELEASES = (*OUTDATED_CACHE_RELEASES, "7591a162")
 RECORD_KINDS = {
     *("Cluster", "Node", "Service", "Task", "Network", "Volume", "Secret", "Config"),
     *("Stack", "User", "Receiver", "WebCertificate", "VolumeHome", "BackupTarget", "RegistryAccount"),
@@ -68,11 +70,17 @@ class Recording(NamedTuple):
     directory: Path
     recorded: dict[str, Any]
     is_development_build: bool
+    has_outdated_cache: bool
 
 
 def read_recording(release: str) -> Recording:
     directory = make_cluster.DATA / f"cluster-{release}"
-    return Recording(directory, json.loads((directory / "recorded.json").read_text()), release in DEVELOPMENT_BUILDS)
+    return Recording(
+        directory,
+        json.loads((directory / "recorded.json").read_text()),
+        is_development_build=release in DEVELOPMENT_BUILDS,
+        has_outdated_cache=release in OUTDATED_CACHE_RELEASES,
+    )
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -270,10 +278,17 @@ def test_containers_keep_their_files_logs_and_exit_codes(stored: StoredCluster) 
     assert host.docker("wait", "exited") == "137\n"
 
 
-def test_build_discards_the_stored_steps_and_uses_the_cache_mount(stored: StoredCluster) -> None:
+def test_build_uses_the_cache_mount_and_the_steps_that_are_not_outdated(
+    recording: Recording, stored: StoredCluster
+) -> None:
     reader = 'FROM base\nRUN --mount=type=cache,target=/cache ["/file_server", "cat", "/cache/entry"]'
     assert "cached by the release" in make_cluster.build_image(stored.manager, "reader", reader)
-    assert "Using cache" not in make_cluster.build_image(stored.manager, "rebuilt", make_cluster.DOCKERFILE)
+
+    output = make_cluster.build_image(stored.manager, "rebuilt", make_cluster.DOCKERFILE)
+    if recording.has_outdated_cache:
+        assert "Using cache" not in output
+    else:
+        assert output.count("Using cache") >= 2  # COPY and RUN
 
 
 def test_registry_serves_a_stored_image_to_another_node(recording: Recording, stored: StoredCluster) -> None:
