@@ -30,7 +30,7 @@ LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
     remote_containers returning_nodes shared_cache ssh up_cluster up_transfer upgrade web_cluster) \
     tests/comparison/test_comparison.py tests/soak/chaos tests/soak/kills
 # The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.
-LONG_RELEASED := $(patsubst %,tests/released/test_%.py,0_3_0 0_4_0 0_5_0 build_upgrade unchanged_images)
+LONG_RELEASED := $(patsubst %,tests/released/test_%.py,0_3_0 0_4_0 0_5_0 0_6_0 build_upgrade unchanged_images)
 SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled

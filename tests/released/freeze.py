@@ -8,7 +8,7 @@ from pathlib import Path
 from examples.lab.host import REPO
 
 DIRECTORY = Path(__file__).resolve().parent
-COMMITS = {"0.3.0": "bd34eae9", "0.4.0": "4744f510", "0.5.0": "e7cec61f", "0.6.0": "8e72853b"}
+COMMITS = {"0.3.0": "bd34eae9", "0.4.0": "4744f510", "0.5.0": "e7cec61f", "0.6.0": "8e72853b", "0.7.0": "7591a162"}
 PREVIOUS_VERSION = list(COMMITS)[-1]
 PROJECT = "examples/django"
 _CODE_BLOCK = re.compile(r"^( *)```\w.*?^\1```\n", re.MULTILINE | re.DOTALL)

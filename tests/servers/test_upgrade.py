@@ -185,7 +185,7 @@ def test_downgrade_one_release_at_a_time_fails_no_request() -> None:
         subprocess.run(create, stdin=subprocess.DEVNULL, check=True)
 
         with undisturbed_service(servers):
-            for commit in (PREVIOUS_RELEASE, "e7cec61f", "4744f510", "bd34eae9"):
+            for commit in (PREVIOUS_RELEASE, "8e72853b", "e7cec61f", "4744f510", "bd34eae9"):
                 code, _ = run_upgrade(write_previous_client(servers.laptop, commit), "--allow-downgrade")
                 assert code == 0
 
