@@ -16,7 +16,8 @@ CONSTRAINTS := PIP_CONSTRAINT=packaging/constraints.txt
 QUICK_SUITES := smoke lint simulation unit
 # The long simulations and exhaustive checks in the quick suites. `make test-simulations` runs them.
 LONG_TESTS := $(addprefix tests/simulation/,advice data_safety disturbances sequences variables test_autoscale.py test_bad_releases.py \
-    test_combined.py test_compose_import.py test_deploy_model.py test_fencing.py test_loops.py test_raft.py test_raft_injected_bugs.py \
+    test_combined.py test_compose_import.py test_deploy_model.py test_fencing.py test_fencing_sole_manager.py test_loops.py \
+    test_raft.py test_raft_injected_bugs.py \
     test_raft_restored_disks.py test_stacks.py test_volume_data.py) \
     $(addprefix tests/unit/,scaling manager/api/test_field_policy.py manager/api/test_stack_isolation.py \
     worker/test_project_content_properties.py)

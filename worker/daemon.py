@@ -129,6 +129,8 @@ from worker.storage.fencing.isolation import IsolationMonitor
 from worker.storage.fencing.lease import VolumeLease
 from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
+from worker.storage.fencing.promise_offers import offer_promises_during_stall, offer_promises_for_reboot
+from worker.storage.fencing.promise_releases import PromiseReleaser
 from worker.storage.recovery.planning import RecoveryPlanner
 from worker.storage.recovery.recovery import ClusterRecovery
 from worker.storage.recovery.saving import ClusterBackupWriter
@@ -249,6 +251,9 @@ class WorkerDaemon:
     def _has_other_nodes(self) -> bool:
         return not self._membership.is_standalone and not self._membership.identity.is_only_node
 
+    def _is_only_manager(self) -> bool:
+        return self._membership.runs_manager and len(self._membership.managers()) == 1
+
     def _can_fail_over(self, volume: str) -> bool:
         """A volume that lacks its replicas gets them when a node joins, which none can on a development node."""
         placement = self._lease.placements.get(volume)
@@ -264,7 +269,11 @@ class WorkerDaemon:
             self._node_id,
             lambda: lease.placements,
             self._connection.is_responsive,
+            is_only_manager=self._is_only_manager,
+            on_change=volumes.changed.set,
         )
+        self._lease_client = VolumePeerLeaseClient(lease, peers)
+        self._promise_releaser = PromiseReleaser(self._lease_server, peers)
         self._quiescer = quiescer = VolumeQuiescer(volumes, self._containers, self._execs)
         self._synced_mounts = SyncedMounts(volumes, settings.root / "synced", self._can_fail_over)
         self._replicator = replicator = VolumeReplicator(
@@ -284,6 +293,7 @@ class WorkerDaemon:
             self._node_id,
             self._backups.volume_states,
             lambda: lease.accepted_timeout_changes,
+            self._lease_server.promise_durations,
         )
 
     def _create_disk_maintenance(self) -> None:
@@ -358,6 +368,7 @@ class WorkerDaemon:
             self._services,
             consumers=[
                 self._backend_filter,
+                self._lease_server,
                 self._registry,
                 self._volume_remover,
                 self._preview_remover,
@@ -424,12 +435,13 @@ class WorkerDaemon:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
             engine_task = group.create_task(self._containers.run(), name="containers")
-            group.create_task(VolumePeerLeaseClient(self._lease, self._peers).run(), name="peer lease client")
+            group.create_task(self._lease_client.run(), name="peer lease client")
             group.create_task(run_with_restarts("peer lease expiry", self._lease_server.run), name="peer lease expiry")
             isolation = IsolationMonitor(self._lease, membership.managers)
             group.create_task(run_with_restarts("isolation monitor", isolation.run), name="isolation monitor")
             group.create_task(run_with_restarts("log archive", self._containers.log_archive.run), name="log archive")
             group.create_task(self._session.run(), name="session")
+            group.create_task(run_with_restarts("end promises", self._promise_releaser.run), name="end promises")
             group.create_task(self._connection.follow_events(self._events), name="session activity")
             group.create_task(run_with_restarts("disk hangs", self._disk_hangs.run), name="disk hangs")
             group.create_task(run_with_restarts("stall watch", self._create_stall_heartbeats().run), name="stall watch")
@@ -480,12 +492,16 @@ class WorkerDaemon:
             self._session.make_stall_hello,
             self._has_other_nodes,
             self._disk_hangs.require_working,
+            partial(offer_promises_during_stall, self._lease_server, PeerClient(self._membership)),  # for its own loop
         )
 
     def _create_host_shutdown(self) -> HostShutdown:
         drain_task = partial(self._host.drain_for_shutdown, self._session)
         reporter = self._session.shutdown_reporter
-        return HostShutdown(self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health)
+        offer = partial(offer_promises_for_reboot, self._lease_server, self._promise_releaser, self._peers)
+        return HostShutdown(
+            self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health, offer
+        )
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:
         sharing = self._sharing
@@ -497,6 +513,7 @@ class WorkerDaemon:
             self._peer_server.tunnel_route(serve_tunnel),
             *self._replicator.routes(),
             self._lease_server.route(),
+            *self._lease_client.routes(),
             manager_move_route(self._membership, self._connection.is_responsive),
             *self._backups.routes(),
         ]

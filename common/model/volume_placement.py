@@ -94,11 +94,13 @@ class FailoverWait(Spec, frozen=True, kw_only=True):
     - `timeout`: the longest failover timeout of the colocated volumes, in nanoseconds.
     - `blocker`: why no failover will follow, and what a user can do about it.
     - `awaited_node`: the ID of a replica's node that has only just connected.
+    - `promising_node`: the ID of a replica's node that has promised the primary not to take over yet.
     """
 
     timeout: int = 0
     blocker: str = ""
     awaited_node: str = ""
+    promising_node: str = ""
 
 
 class DivergedReplica(Spec, frozen=True, kw_only=True):
@@ -133,6 +135,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `move`: set by the primary during a move.
     - `writer_killed_at`: when the primary last killed a task that fencing had suspended, in this epoch.
     - `accepted_timeout_change`: the `at` of the placement's `timeout_change`, once the primary fences its tasks by the new timeout.
+    - `promise_seconds`: the node has promised the primary not to promote its replica, for at most this long.
     """
 
     epoch: int = msgspec.field(name="Number", default=0)
@@ -152,6 +155,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     diverged_replicas: dict[str, DivergedReplica] = {}
     writer_killed_at: datetime | None = None
     accepted_timeout_change: datetime = EPOCH
+    promise_seconds: int = 0
 
     def snapshot_order(self) -> tuple[int, datetime]:
         """Return a key that sorts replicas from the oldest data to the newest."""

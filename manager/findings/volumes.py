@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from common.clock import is_in_future
-from common.model import Service, VolumePlacement
+from common.model import Service, VolumePlacement, VolumeState
 from common.model.duty import Duty
 from common.protocol.checkup import ERROR, WARNING
 from manager.findings.finding import Finding, Kind
@@ -17,6 +17,7 @@ from manager.state.volumes.replication_speed import slow_sync_findings
 from manager.state.volumes.volume_lineage import has_current_replica
 from manager.state.volumes.volume_losses import describe_volume_loss, suggest_loss_remedy
 from manager.state.volumes.volumes import (
+    describe_promise_end,
     find_volume_conflict,
     mounted_volume_names,
     services_pinned_to_volume,
@@ -32,6 +33,7 @@ def volume_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Fin
     name = placement.spec.name
     findings = [
         *loss_findings(view, placement),
+        *promotion_findings(view, placement),
         *replica_findings(view, placement),
         *volume_backup_findings(view, placement),
     ]
@@ -55,6 +57,15 @@ def loss_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Findi
     for loss in reversed(placement.losses):
         text, hint = describe_volume_loss(view, placement, loss), suggest_loss_remedy(view, placement, loss)
         yield Finding(Kind.DATA_LOSS, ERROR, placement.spec.name, text, hint)
+
+
+def promotion_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    """Report a new primary that may not use its replica yet, as after `volume choose`."""
+    if placement.states.get(placement.primary, VolumeState()).promise_seconds:
+        name = placement.spec.name
+        text = f"volume {name} is unavailable until {describe_promise_end(view, placement, placement.primary)}"
+        hint = "wait, or start the former primary, which ends the promise"
+        yield Finding(Kind.REPLICAS, WARNING, name, text, hint)
 
 
 def replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:

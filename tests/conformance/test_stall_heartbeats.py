@@ -31,6 +31,7 @@ class StalledWorker:
         self.disk_responds = threading.Event()
         self.has_hung_disk = False
         self.has_other_nodes = True
+        self.is_offering = False
         self._stopped = threading.Event()
 
     def require_working_disks(self) -> None:
@@ -56,11 +57,19 @@ class StalledWorker:
             lambda: HELLO,
             lambda: self.has_other_nodes,
             self.require_working_disks,
+            self._offer_promises,
         )
         async with background_tasks(heartbeats.run()):
             await asyncio.sleep(0)
             self.disk_responds.wait()
             await asyncio.to_thread(self._stopped.wait)
+
+    async def _offer_promises(self) -> None:
+        self.is_offering = True
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self.is_offering = False
 
     def lease_starts(self) -> list[float]:
         return [since for since, _ in read_fencing_deadlines(self.primary.lease._directory)]

@@ -255,6 +255,7 @@ async def test_shutdown_stops_a_writer_without_waiting_for_the_managers(
         reporter=AsyncMock(wait_for_evacuation=wait_for_evacuation),
         drain_task=AsyncMock(),
         health=AsyncMock(report_shutdown=Mock()),
+        offer_promises=AsyncMock(),
     )
     await shutdown.run_if_host_is_stopping(Mock(), Mock())
 

@@ -1,7 +1,8 @@
 """Simulates fencing in virtual time with the primary of two colocated volumes, two replica nodes and three managers, under any faults.
 
 The decisions come from production code: the managers' liveness, heartbeat tracking and volume placement loop, the primary's deadlines
-and watchdog, the verdict on a suspended writer, and the leases that replicas grant.
+and watchdog, the verdict on a suspended writer, and the promises that replicas make and end. sole_manager_world.py
+adds the clusters with one manager.
 
 Raft is reduced to its weakest guarantees: a deposed leader keeps acting as leader until it learns
 of the new term, however long that takes.
@@ -16,8 +17,9 @@ from datetime import datetime, timedelta
 from functools import cached_property
 from pathlib import Path
 from random import Random
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
+import msgspec
 from msgspec.structs import replace
 
 from common.errors import Conflict
@@ -45,11 +47,14 @@ from worker.storage.fencing.deadlines import (
     volume_lease_duration,
 )
 from worker.storage.fencing.guard import FencingWatchdog
+from worker.storage.fencing.held_promises import HeldPromises
 from worker.storage.fencing.peer_lease_server import (
+    GrantedPromise,
     NoFailoverPromiseRequest,
     StoredNoFailoverPromises,
     VolumePeerLeaseServer,
 )
+from worker.storage.fencing.promise_releases import RELEASE_INTERVAL
 from worker.storage.fencing.suspension import SuspensionVerdict, VolumeEpochs, judge_suspension, record_epochs
 
 STEP_SECONDS = 0.2  # seconds
@@ -64,8 +69,12 @@ CONNECTION_TIMEOUT = 20.0  # seconds until a message on a cut link is dropped
 
 def with_primary(placement: VolumePlacement, primary: str, epoch: int) -> VolumePlacement:
     """Return the placement with a current replica on each other node, because replication is not simulated."""
-    replicas = [name for name in NODES if name != primary]
-    states = dict.fromkeys(replicas, VolumeState(epoch=epoch, taken_at=EPOCH + timedelta(seconds=1)))
+    replicas = sorted({placement.primary, *placement.replicas, *placement.states} - {primary})
+    snapshot = VolumeState(epoch=epoch, taken_at=EPOCH + timedelta(seconds=1))
+    states = {
+        name: replace(snapshot, promise_seconds=placement.states.get(name, snapshot).promise_seconds)
+        for name in replicas
+    }
     states[primary] = replace(placement.states.get(primary, VolumeState()), epoch=epoch, taken_at=EPOCH)
     return replace(placement, primary=primary, epoch=epoch, replicas=replicas, states=states, losses=[])
 
@@ -107,6 +116,13 @@ class CommittedState:
 
     def is_ready(self, node_id: str) -> bool:
         return self.nodes[node_id].status.state == "ready"
+
+
+class NodeReport(NamedTuple):
+    """Holds the parts of a node's volume states that concern fencing, by volume name."""
+
+    accepted_changes: Mapping[str, datetime]
+    promise_durations: Mapping[str, int]
 
 
 class Host:
@@ -204,11 +220,14 @@ class Manager(Host):
         elif self.state.is_ready(self.state.placement.primary):
             self._converged_state = self.state
 
-    def record_acceptance(self, node_id: str, accepted: Mapping[str, datetime]) -> None:
-        """Store a node's report of the timeout changes that it has accepted."""
+    def record_report(self, node_id: str, report: NodeReport) -> None:
         updated = []
         for name, placement in self.state.placements.items():
-            state = replace(placement.states[node_id], accepted_timeout_change=accepted.get(name, EPOCH))
+            state = replace(
+                placement.states[node_id],
+                accepted_timeout_change=report.accepted_changes.get(name, EPOCH),
+                promise_seconds=report.promise_durations.get(name, 0),
+            )
             if state != placement.states[node_id]:
                 updated.append(replace(placement, states={**placement.states, node_id: state}))
         if updated:
@@ -244,7 +263,8 @@ class Worker(Host):
         self.hung_until = 0.0  # the daemon is hung or dead until this time
         self.writer: Writer | None = None
         self._watchdog_wake_time = 0.0
-        self.is_old_release = False  # it then never reports that it has accepted a timeout
+        self.is_old_release = False  # it then never accepts a timeout or an offer, and releases no promise
+        self.disk_fails_until = 0.0  # it is stalled or full
         self.lease_clock = VolumeLeaseClock()
         self.placements = world.states[0].assigned_placements
         self._watchdog_volumes = self._volumes  # those whose deadlines the watchdog has
@@ -258,6 +278,8 @@ class Worker(Host):
         self._confirmed = False
         self._fresh_after = self.clock()
         self._last_heartbeat_at = 0.0
+        self._release_requested_at = 0.0
+        self.held_promises = HeldPromises(self.clock)
         self._lease_requested_at = dict.fromkeys(VOLUMES, 0.0)
         self._last_contact_at = self.world.now
         self._accepted_changes: Mapping[str, datetime] = {}
@@ -276,8 +298,9 @@ class Worker(Host):
         self._clock_offset += 1 - self.clock()
         self.writer = None
         self.lease_clock = VolumeLeaseClock()
-        self.promises._promises = StoredNoFailoverPromises("previous boot", self.promises._promises.granted)
-        self.promises._save()
+        if self.promises.file.exists():
+            stored = msgspec.json.decode(self.promises.file.read_bytes(), type=StoredNoFailoverPromises)
+            self.promises.file.write_bytes(msgspec.json.encode(replace(stored, boot="previous boot")))
         self.start()
 
     @property
@@ -337,12 +360,23 @@ class Worker(Host):
         elif world.now - self._last_heartbeat_at > HEARTBEAT_INTERVAL:
             self._last_heartbeat_at, sent_at = world.now, self.clock()
             accepted = {} if self.is_old_release else self._accepted_changes
-            world.send(self, session.manager, lambda: self._on_heartbeat(session, sent_at, accepted))
+            report = NodeReport(accepted, self.promises.promise_durations())
+            world.send(self, session.manager, lambda: self._on_heartbeat(session, sent_at, report))
         self._request_leases_if_due()
-        if self.promises.discard_expired_promises():
-            self.promises._save()
+        self._request_releases_if_due()
+        self.promises.discard_expired_promises()
+        self.promises.update_reservations()
+        self.save_promises()
         self._step_writer()
         self._sync_watchdog()
+
+    def save_promises(self) -> bool:
+        """Return whether the disk has the promises."""
+        if self.world.now < self.disk_fails_until:
+            return False
+        if self.promises.has_unsaved_changes():
+            self.promises._save()
+        return True
 
     def _sync_watchdog(self) -> None:
         volumes = self._volumes
@@ -380,6 +414,8 @@ class Worker(Host):
         if not self._volumes or not self.lease_clock.last_acked_heartbeat:
             return False
         if self.clock() - self.lease_clock.lease_start(self._volumes.values()) < SUSPEND_AFTER:
+            return False
+        if not any(map(self.held_promises.list_nodes_without_offer, self._volumes.values())):
             return False
         others = (host for host in self.world.hosts if host is not self)
         return not any(self.world.is_linked(self, host) and self.world.is_linked(host, self) for host in others)
@@ -432,14 +468,14 @@ class Worker(Host):
             self.session, self._last_contact_at = Session(manager, self.world.generations[manager.name]), self.world.now
             manager.forwarder.record_heartbeat(self.name)
 
-    def _on_heartbeat(self, session: Session, sent_at: float, accepted: Mapping[str, datetime]) -> None:
+    def _on_heartbeat(self, session: Session, sent_at: float, report: NodeReport) -> None:
         """Handle a heartbeat on the manager, as a dispatcher session does."""
         manager, state = session.manager, session.manager.state
         if session.generation != self.world.generations[manager.name]:
             return
         manager.forwarder.record_heartbeat(self.name)
         manager.liveness.acks.record_heartbeat(session.heartbeat, sent_at)
-        manager.record_acceptance(self.name, accepted)
+        manager.record_report(self.name, report)
         if session.sent_placements != state.assigned_placements:
             if self.world.rng.random() < 0.5:  # otherwise the update is sent later
                 session.sent_placements = placements = state.assigned_placements
@@ -470,13 +506,15 @@ class Worker(Host):
 
     def _request_leases(self, placement: VolumePlacement) -> None:
         """Request a lease from every replica that could be promoted, as worker/storage/fencing/peer_lease_client.py does."""
-        requested_at = self._lease_requested_at[placement.spec.name] = self.clock()
-        pending = {*placement.replicas}
+        requested_at = self._lease_requested_at[placement.spec.name] = self.held_promises.begin_renewal(placement)
+        pending = {*self.held_promises.list_nodes_without_offer(placement)}
         lease_clock = self.lease_clock  # a response to a previous daemon has no effect
+        if not pending:
+            lease_clock.renew_from_replica_promises(placement, requested_at)
 
         def request_lease(other: Worker) -> None:
             try:
-                other.promises.grant_no_failover_promise(
+                needs_write = other.promises.grant_no_failover_promise(
                     self.name,
                     NoFailoverPromiseRequest(
                         other.name, placement.spec.name, placement.epoch, placement.spec.failover_after / SECOND
@@ -484,8 +522,8 @@ class Worker(Host):
                 )
             except Conflict:
                 return
-            other.promises._save()
-            self.world.send(other, self, lambda: on_lease_granted(other.name))
+            if not needs_write or other.save_promises():
+                self.world.send(other, self, lambda: on_lease_granted(other.name))
 
         def on_lease_granted(name: str) -> None:
             pending.discard(name)
@@ -496,23 +534,46 @@ class Worker(Host):
             if other.name in pending:
                 self.world.send(self, other, lambda other=other: request_lease(other))  # type: ignore[misc]
 
+    def _request_releases_if_due(self) -> None:
+        if self.world.now - self._release_requested_at < RELEASE_INTERVAL:
+            return
+        self._release_requested_at = self.world.now
+        for name, promises in self.promises.group_promises_by_primary().items():
+            self._request_release(self.world.find_worker(name), promises)
+
+    def _request_release(self, primary: Worker, promises: Mapping[str, GrantedPromise]) -> None:
+        """Ask a primary to give up promises, as worker/storage/fencing/promise_releases.py does."""
+        server = self.promises  # a response to a previous daemon has no effect
+
+        def release() -> None:
+            last_ack = primary.lease_clock.last_acked_heartbeat
+            needed = primary.held_promises.release(self.name, promises, primary.placements, last_ack).seconds
+            self.world.send_or_hold("release", primary, self, lambda: server.shorten_promises(promises, needed))
+
+        if not primary.is_old_release:
+            self.world.send(self, primary, release)
+
 
 def _database(timeouts: Sequence[str]) -> Service:
     labels = {name: {"copies": "2", "after": timeout} for name, timeout in zip(VOLUMES, timeouts, strict=True)}
     return Service(id="db", spec=service_with_volumes(labels))
 
 
-def _initial_state(timeouts: Sequence[str]) -> CommittedState:
+def _initial_state(timeouts: Sequence[str], nodes: Sequence[str]) -> CommittedState:
     service = _database(timeouts)
-    objects: list[Any] = [service, *(Node(id=name, status=NodeStatus(state="ready")) for name in NODES)]
+    objects: list[Any] = [service, *(Node(id=name, status=NodeStatus(state="ready")) for name in nodes)]
     for mount in service.spec.task_template.container_spec.mounts:
         spec = parse_placement_spec(mount.source, mount_placement_labels(mount))
-        objects.append(with_primary(VolumePlacement(id=mount.source, spec=spec), "a", 1))
+        objects.append(
+            with_primary(VolumePlacement(id=mount.source, spec=spec, primary="a", replicas=[*nodes[1:]]), "a", 1)
+        )
     return CommittedState(ObjectTables()).with_objects(objects)
 
 
 class FencingWorld:
-    def __init__(self, seed: int, folder: Path, timeouts: Sequence[str] = ()) -> None:
+    manager_names: Sequence[str] = MANAGERS
+
+    def __init__(self, seed: int, folder: Path, timeouts: Sequence[str] = (), nodes: Sequence[str] = NODES) -> None:
         """`timeouts` holds the `failover_after` of each volume. By default, they are random."""
         self.rng = Random(seed)
         self.directory = folder
@@ -520,16 +581,24 @@ class FencingWorld:
         self.cut: set[tuple[str, str]] = set()  # (from, to)
         self.max_delay = 2.0  # maximum message delay in seconds
         self.term = 0
-        self.generations = dict.fromkeys(MANAGERS, 0)
-        self.states = [_initial_state(timeouts or self.rng.choices(SHORT_TIMEOUTS, k=len(VOLUMES)))]
+        self.generations = dict.fromkeys(self.manager_names, 0)
+        self.states = [_initial_state(timeouts or self.rng.choices(SHORT_TIMEOUTS, k=len(VOLUMES)), nodes)]
         self._in_flight: list[tuple[float, Host, Host, Callable[[], None]]] = []
         self._last_arrival: dict[int, float] = {}  # last arrival time per session, to preserve order
-        self.managers = [Manager(self, name) for name in MANAGERS]
-        self.workers = [Worker(self, name) for name in NODES]
-        self.write_counts = dict.fromkeys(NODES, 0)
+        self.held_kinds: set[str] = set()  # messages of these kinds are delayed until `deliver_held`
+        self._held: list[tuple[Host, Host, Callable[[], None]]] = []
+        self.managers = [Manager(self, name) for name in self.manager_names]
+        self.workers = [self.create_worker(name) for name in nodes]
+        self.write_counts = dict.fromkeys(nodes, 0)
         self.failovers = 0
         self.outcomes = Counter[str]()  # of suspensions
         self._written_epoch = 0
+
+    def create_worker(self, name: str) -> Worker:
+        return Worker(self, name)
+
+    def find_worker(self, name: str) -> Worker:
+        return next(worker for worker in self.workers if worker.name == name)
 
     @property
     def hosts(self) -> Iterator[Host]:
@@ -541,7 +610,7 @@ class FencingWorld:
         reachable = [
             m for m in self.managers if m.is_running and self.is_linked(manager, m) and self.is_linked(m, manager)
         ]
-        return len(reachable) > 1 and manager.is_running
+        return 2 * len(reachable) > len(self.managers) and manager.is_running
 
     def elect(self) -> None:
         candidates = [manager for manager in self.managers if self.reaches_quorum(manager)]
@@ -594,6 +663,18 @@ class FencingWorld:
         if after is not None:
             arrival = self._last_arrival[id(after)] = max(arrival, self._last_arrival.get(id(after), 0.0))
         self._in_flight.append((arrival, one, other, action))
+
+    def send_or_hold(self, kind: str, one: Host, other: Host, action: Callable[[], None]) -> None:
+        if kind in self.held_kinds:
+            self._held.append((one, other, action))
+        else:
+            self.send(one, other, action)
+
+    def deliver_held(self) -> None:
+        for message in self._held:
+            self.send(*message)
+        self._held.clear()
+        self.held_kinds.clear()
 
     def step(self) -> None:
         self.now += STEP_SECONDS

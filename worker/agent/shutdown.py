@@ -4,7 +4,8 @@
    load balancers get time to notice the failing health URL.
 2. The remaining tasks leave load balancing.
 3. The writers of the remaining replicated volumes stop, and a final sync makes a later failover lossless.
-4. All other containers stop. They come last because the sync may depend on one, such as a VPN.
+4. The only manager's node promises not to take over other nodes' volumes, so that their tasks keep running during its reboot.
+5. All other containers stop. They come last because the previous steps may depend on one, such as a VPN.
 
 The session and the local manager keep running meanwhile, so the failover timeout does not start early. The manager transfers its
 leadership when it exits. Every step has a time limit, and their sum is below TimeoutStopSec in shoald.service.
@@ -50,6 +51,7 @@ class HostShutdown:
     reporter: ShutdownReporter
     drain_task: Callable[[Container], Awaitable[None]]
     health: NodeHealthMonitor
+    offer_promises: Callable[[], Awaitable[None]]
 
     async def run_if_host_is_stopping(self, engine: asyncio.Task[None], backups: asyncio.Task[None]) -> None:
         """Do nothing if only the daemon is stopping. Both tasks are canceled: they would restart containers, and hold volumes."""
@@ -78,6 +80,7 @@ class HostShutdown:
                     writers = {writer.id: writer for name in names for writer in self.quiescer.find_writers(name)}
                     await self.containers.stop_for_shutdown([*writers.values()])
                     await self._sync_volumes(names, sync_deadline)
+                await self.offer_promises()
             finally:
                 await self.containers.stop_for_shutdown(self.containers.list())
             reports.cancel()

@@ -7,6 +7,7 @@ primary is unreachable therefore fail over together, or not at all:
 2. The primary has been silent for the longest of their timeouts. A shorter one counts only once the primary has accepted it.
 3. Each has a ready node with its newest replica, unless that node has timed out too. A volume that may start empty needs none.
 4. These nodes have been connected for MIN_CONTACT_AGE. If the leader was the one cut off, the primary reconnects in that time.
+5. None of them has promised the primary not to take over. It would delay its promotion, and the primary may still be writing.
 
 A primary that is connected but has lost a volume is replaced immediately. manager/loops/volumes/volume_failover.py applies the decision.
 """
@@ -117,6 +118,9 @@ def _replace_unreachable_primary(
 
     ranks = rank_failover_nodes(view, group, promoted)
     choices = [_choose_replacement(view, member, ranks, ages) for member in replaceable]
+    if promising_node := _find_promising_node(replaceable, choices):
+        wait = FailoverWait(timeout=wait.timeout, promising_node=promising_node)
+        return FailoverDecision(wait=wait, recheck_after=BLOCKED_POLL_INTERVAL)
     if (remaining := max(choice.remaining for choice in choices)) > 0:
         return FailoverDecision(wait=wait, recheck_after=remaining)
 
@@ -140,6 +144,14 @@ def _describe_blocker(view: StoreView, unreachable: Sequence[VolumePlacement], s
     conflicts = (describe_placement_conflict(view, member) for member in unreachable)
     silent = [member for member in unreachable if _is_silent(view, member)]
     return next(filter(None, conflicts), "") or describe_failover_tie(view, silent)
+
+
+def _find_promising_node(placements: Sequence[VolumePlacement], choices: Sequence[_Choice]) -> str:
+    """Return the ID of a chosen node that reports a promise for its volume, or ""."""
+    for placement, choice in zip(placements, choices, strict=True):
+        if placement.states.get(choice.node_id, VolumeState()).promise_seconds:
+            return choice.node_id
+    return ""
 
 
 def _await_replica_node(

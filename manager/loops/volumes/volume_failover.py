@@ -312,7 +312,7 @@ def _relevant_placement_fields(placement: object) -> object:
     if placement.move_target:
         return placement
     states = {
-        id: (state.epoch, state.taken_at == EPOCH, state.error, state.accepted_timeout_change)
+        id: (state.epoch, state.taken_at == EPOCH, state.error, state.accepted_timeout_change, state.promise_seconds)
         for id, state in placement.states.items()
     }
     return replace(placement, states={}, version=Version(), updated_at=EPOCH), states

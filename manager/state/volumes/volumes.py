@@ -396,6 +396,8 @@ def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
         return f", and cannot fail over: {wait.blocker}"
     if wait.awaited_node:
         return f", and will fail over once {describe_nodes(view, (wait.awaited_node,))} has stayed connected"
+    if wait.promising_node:
+        return f", and will fail over once {describe_promise_end(view, placement, wait.promising_node)}"
 
     seconds = wait.timeout // SECOND
     if has_replica(view, placement):
@@ -423,6 +425,13 @@ def _describe_left_behind_volume(view: StoreView, placement: VolumePlacement) ->
             command = f"shoal volume choose {name} {node_name(node)} --empty"
             return f". Start the node, or run `{command}` to continue without that data"
     return ""
+
+
+def describe_promise_end(view: StoreView, placement: VolumePlacement, node_id: str) -> str:
+    seconds = placement.states.get(node_id, VolumeState()).promise_seconds
+    return (
+        f"the promise of {describe_nodes(view, (node_id,))} not to take over has expired, which takes up to {seconds}s"
+    )
 
 
 def _describe_unaccepted_timeout(view: StoreView, placement: VolumePlacement) -> str:

@@ -203,6 +203,7 @@ import worker.storage.backups.repository
 import worker.storage.backups.snapshots
 import worker.storage.backups.timing
 import worker.storage.fencing.deadline_file
+import worker.storage.fencing.held_promises
 import worker.storage.fencing.peer_lease_server
 import worker.storage.recovery.journal
 import worker.storage.replication.manifest
@@ -355,6 +356,9 @@ MESSAGES: dict[str, Any] = {
     "server certificate request": common.protocol.users_api.ServerCertificateRequest,
     "manager move": worker.peers.manager_moves.ManagerMove,
     "peer lease request": worker.storage.fencing.peer_lease_server.NoFailoverPromiseRequest,
+    "peer lease offer": worker.storage.fencing.held_promises.PromiseOffer,
+    "peer lease release request": worker.storage.fencing.held_promises.PromiseReleaseRequest,
+    "peer lease release response": worker.storage.fencing.held_promises.PromiseReleaseResponse,
     "replica state response": worker.storage.replication.receiver.ReplicaStateResponse,
     "replica commit": worker.storage.replication.replica_store.ReplicaSyncCommit,
     "replication step": worker.storage.replication.steps.AnyStep,

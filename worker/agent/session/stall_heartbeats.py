@@ -4,6 +4,9 @@ Any file access can block, including a read or an import, so moving writes off t
 thread opens an ordinary session, acts on none of its assignments, and closes it when the loop runs again. It gives up after
 MAX_DISK_STALL, so that a daemon that hangs for good still leads to a failover.
 
+On the only manager's node, the thread also offers promises to the primaries of its replicas (worker/storage/fencing/promise_offers.py).
+It does so for as long as the stall lasts.
+
 The thread must not log, because the blocked loop may hold the logger's lock.
 """
 
@@ -12,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -48,6 +51,7 @@ class StallHeartbeats:
     make_hello: Callable[[], wire.Hello | None]
     has_other_nodes: Callable[[], bool]
     require_working_disks: Callable[[], None]
+    offer_promises: Callable[[], Awaitable[None]]  # runs until it is canceled
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
@@ -69,10 +73,18 @@ class StallHeartbeats:
 
             started_at = time.monotonic()
             asyncio.run(self._bridge_stall(resumed))
-            resumed.wait()
             loop.call_soon_threadsafe(_log_stall, time.monotonic() - started_at)
 
     async def _bridge_stall(self, resumed: threading.Event) -> None:
+        offers = asyncio.ensure_future(self.offer_promises())
+        await self._send_heartbeats(resumed)
+        while not resumed.is_set():  # noqa: ASYNC110 (another thread sets it)
+            await asyncio.sleep(RESUME_POLL_INTERVAL)
+        offers.cancel()
+        with suppress(asyncio.CancelledError):
+            await offers
+
+    async def _send_heartbeats(self, resumed: threading.Event) -> None:
         hello = self.make_hello()
         if hello is None:
             return

@@ -57,6 +57,7 @@ class TaskVolumes:
         node_id: Callable[[], str],
         get_backup_states: Callable[[], Mapping[str, VolumeState]] = dict,
         get_accepted_timeout_changes: Callable[[], Mapping[str, datetime]] = dict,
+        get_promise_durations: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         self._volumes = volumes
         self._quiescer = quiescer
@@ -64,6 +65,7 @@ class TaskVolumes:
         self._node_id = node_id
         self._get_backup_states = get_backup_states
         self._get_accepted_timeout_changes = get_accepted_timeout_changes
+        self._get_promise_durations = get_promise_durations
         self._placements: Mapping[str, VolumePlacement] = {}  # by volume name
         self._tasks: Mapping[str, Task] = {}
         self._placements_changed = asyncio.Event()
@@ -203,12 +205,13 @@ class TaskVolumes:
 
     def collect_volume_states(self) -> Mapping[str, VolumeState]:
         backups = self._get_backup_states()
+        promises = self._get_promise_durations()
         return {
-            name: self._merge_state(name, state, backups.get(name, VolumeState()))
+            name: self._merge_state(name, state, backups.get(name, VolumeState()), promises.get(name, 0))
             for name, state in self._replicator.volume_states().items()
         }
 
-    def _merge_state(self, name: str, state: VolumeState, backup: VolumeState) -> VolumeState:
+    def _merge_state(self, name: str, state: VolumeState, backup: VolumeState, promise_seconds: int) -> VolumeState:
         state = self._block_move_if_in_use(name, state)
         error = self._handover_errors.get(name) or state.error or backup.error
         handover, backed_up = self._completed_handovers.get(name, 0), backup.backed_up_at
@@ -220,6 +223,7 @@ class TaskVolumes:
             backup_started_at=backup.backup_started_at,
             backup_percent=backup.backup_percent,
             accepted_timeout_change=self._get_accepted_timeout_changes().get(name, EPOCH),
+            promise_seconds=promise_seconds if state.taken_at != EPOCH else 0,
         )
 
     # -- planned moves

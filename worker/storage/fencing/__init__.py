@@ -11,6 +11,8 @@ must have stopped its writers by then, even if it is partitioned or its daemon h
 * A separate watchdog process (worker/storage/fencing/guard.py) reads that file, sends the stop signal and finally kills the task's cgroup.
 * If no node can reach a manager, the primary renews the lease through its peers: every replica node durably promises not to be
   promoted for one more failover timeout. A node that can reach a manager refuses, so an isolated primary is still fenced.
+* The only manager's node also offers promises unasked, before it reboots and while its daemon is blocked (promise_offers.py).
+* A promise ends early once the primary confirms that it no longer relies on it (promise_releases.py, held_promises.py).
 * A primary that reaches no other node suspends its writers long before the lease expires (isolation.py). They outlive
   the lease while they are frozen, and resume only if it is renewed at the same epochs (suspension.py).
 

@@ -2,7 +2,8 @@
 
 A node is isolated if its lease is not being renewed and no manager or replica node responds to a TCP handshake. The peer's kernel
 responds even while its daemon is stopped or overloaded, so upgrades, elections and stalls suspend nothing. This only limits the
-loss: the watchdog (worker/storage/fencing/guard.py) alone guarantees a single writer.
+loss: the watchdog (worker/storage/fencing/guard.py) alone guarantees a single writer. A task keeps running while offered promises
+rule out a failover, as during the reboot of the only manager.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class IsolationMonitor:
 
     def _suspend_writers(self) -> None:
         for container in self._lease.running_writers():
-            if container.suspended or self._is_stopping(container):
+            if container.suspended or self._is_stopping(container) or not self._lease.can_fail_over(container):
                 continue
             log.warning("node is isolated, pausing a task with a replicated volume", container=container.name)
             self._lease.suspend_writer(container)

@@ -44,6 +44,7 @@ from worker.storage.fencing.deadlines import (
     volume_lease_duration,
 )
 from worker.storage.fencing.guard import WAKE_FIFO
+from worker.storage.fencing.held_promises import HeldPromises
 from worker.storage.fencing.suspension import SuspensionVerdict, VolumeEpochs, judge_suspension, record_epochs
 
 LEASE_WAIT_TIMEOUT = 10.0  # seconds that a task waits, before it starts or stops, for a valid lease
@@ -82,7 +83,7 @@ class VolumeLease:
         self._record_kill = record_kill
         self._cgroup_root = settings.cgroup_root
         self._containers = containers
-        self._node_id = node_id
+        self.node_id = node_id
         self._clock = clock
         self._directory = settings.state / "lease"
         self._lease_updated, self._deadlines_changed = asyncio.Event(), asyncio.Event()
@@ -107,6 +108,7 @@ class VolumeLease:
         }
         self._has_inherited_file = bool(self._inherited_starts)
         self.lease_clock = VolumeLeaseClock(min(self._inherited_starts.values(), default=0.0))
+        self.held_promises = HeldPromises(clock)
 
     def recover(self, stored_placements: Iterable[VolumePlacement]) -> None:
         """Apply the placements that the previous daemon stored, and adopt the writers that it suspended."""
@@ -125,9 +127,9 @@ class VolumeLease:
         self._confirmed = confirmed
         self._is_stored = is_stored
         self.placements = {placement.spec.name: placement for placement in placements}
-        before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self._node_id())
-        self._has_replicas = any(p.replicas and p.primary == self._node_id() for p in self.placements.values())
-        self._awaits_move = any(p.move_target == self._node_id() for p in self.placements.values())
+        before, self.leased_volumes = self.leased_volumes, select_leased_volumes(self.placements, self.node_id())
+        self._has_replicas = any(p.replicas and p.primary == self.node_id() for p in self.placements.values())
+        self._awaits_move = any(p.move_target == self.node_id() for p in self.placements.values())
         if self.leased_volumes:
             self.has_leased_volumes.set()
         else:
@@ -180,6 +182,10 @@ class VolumeLease:
     def running_writers(self) -> list[Container]:
         """Return the running tasks that need the lease."""
         return [task for task in self._containers.list() if task.running and self._leased_placements(task)]
+
+    def can_fail_over(self, container: Container) -> bool:
+        """Return False while offered promises rule out a failover of all the volumes that the container writes to."""
+        return any(map(self.held_promises.list_nodes_without_offer, self._leased_placements(container)))
 
     def time_remaining(self, container: Container) -> float | None:
         """Return the seconds until the container's stop signal is due (negative if overdue), or None if it needs no lease."""
@@ -272,7 +278,7 @@ class VolumeLease:
         if not self._is_stored:
             return {}  # the next daemon would restore the old deadlines
         return select_acceptable_timeout_changes(
-            self.placements, self._node_id(), self.lease_clock, has_suspended=bool(self._suspended)
+            self.placements, self.node_id(), self.lease_clock, has_suspended=bool(self._suspended)
         )
 
     async def _sync_watchdog(self) -> None:
@@ -332,7 +338,7 @@ class VolumeLease:
             writer.epochs,
             self.placements,
             self.lease_clock,
-            node_id=self._node_id(),
+            node_id=self.node_id(),
             confirmed=self._confirmed,
             fresh_after=writer.since,
         )

@@ -25,6 +25,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.running = {name: SimpleNamespace(id=name, suspended=False) for name in ("db", "vpn")}
         self.running_at_sync: list[set[str]] = []
+        self.running_at_offer: set[str] = set()
         self.reports: list[wire.ShutdownReport] = []
         self.is_replica_up = True
         self.notice_time = 0.0  # seconds
@@ -53,6 +54,9 @@ class FakeNode:
             raise Unavailable("the replica is down")
         return TAKEN_AT
 
+    async def offer_promises(self) -> None:
+        self.running_at_offer = {*self.running}
+
     def shut_down(self, manager_returns_after: float | None = None) -> None:
         containers: Any = SimpleNamespace(
             block_starts=lambda: None, list=lambda: [*self.running.values()], stop_for_shutdown=self.stop_containers
@@ -64,7 +68,9 @@ class FakeNode:
         health: Any = SimpleNamespace(
             report_shutdown=lambda: None, wait_for_load_balancers=lambda: asyncio.sleep(self.notice_time)
         )
-        shutdown = HostShutdown(containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0), health)
+        shutdown = HostShutdown(
+            containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0), health, self.offer_promises
+        )
 
         async def run(loop: asyncio.AbstractEventLoop) -> None:
             started_at = loop.time()
@@ -92,6 +98,12 @@ def test_final_sync_runs_after_the_writers_have_stopped_and_before_the_other_con
     assert node.running_at_sync == [{"vpn"}]
     assert not node.running
     assert node.reports[-1].final_syncs == {"data": TAKEN_AT}
+
+
+def test_promises_are_offered_before_the_other_containers_stop(node: FakeNode) -> None:
+    node.connect()
+    node.shut_down()
+    assert node.running_at_offer == {"vpn"}
 
 
 def test_manager_that_returns_during_the_shutdown_learns_that_the_last_sync_is_missing(node: FakeNode) -> None:
