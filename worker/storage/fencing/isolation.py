@@ -46,7 +46,7 @@ class IsolationMonitor:
             await asyncio.gather(self.check_isolation(), asyncio.sleep(PROBE_INTERVAL))
 
     async def check_isolation(self) -> None:
-        if await self._has_contact():
+        if await self._has_contact() or self._is_failover_ruled_out():
             self._failed_probes = 0
             return
 
@@ -62,6 +62,11 @@ class IsolationMonitor:
             return True
         responses = await asyncio.gather(*map(self._probe, self._peer_addresses()))
         return not responses or any(responses) or self._lease.seconds_since_renewal() < PROBE_AFTER
+
+    def _is_failover_ruled_out(self) -> bool:
+        """Return whether offers cover all writers. Probes then do not count: one can still fail as the returning node ends its offers."""
+        writers = self._lease.running_writers()
+        return bool(writers) and not any(map(self._lease.can_fail_over, writers))
 
     def _peer_addresses(self) -> set[str]:
         addresses = {address for address in self._manager_addresses() if not address.startswith("unix://")}

@@ -15,6 +15,7 @@ from worker.agent.connection import NodeRemoved, SessionRefused
 from worker.agent.session.client import ManagerSession
 from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle import freezer
+from worker.storage.fencing.held_promises import OfferedPromise, PromiseOffer
 from worker.storage.fencing.isolation import IsolationMonitor
 
 
@@ -81,6 +82,20 @@ async def test_one_reachable_peer_prevents_suspension(primary, peer):
     primary.reachable.add(peer)
     await primary.advance(30)
     assert not primary.db.suspended
+
+
+async def test_probes_that_failed_during_an_offered_promise_do_not_count_after_its_release(primary):
+    held = primary.lease.held_promises
+    promise = OfferedPromise("data", primary.placement.epoch, 660)
+    held.accept_offer("b", PromiseOffer(held.issue_ticket(), [promise]))
+    await primary.advance(20)
+
+    held.release("b", ["data"], primary.lease.placements, primary.lease.lease_clock.last_acked_heartbeat)
+    await primary.advance(2)
+    assert not primary.db.suspended
+
+    await primary.advance(1)
+    assert primary.db.suspended
 
 
 async def test_stall_of_the_primary_is_not_a_partition(primary):
