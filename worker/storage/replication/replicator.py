@@ -88,7 +88,7 @@ class VolumeReplicator:
     `volume_states` may have changed.
 
     Two callbacks connect this class to fencing (worker/storage/fencing). `wait_for_lease` delays periodic syncs until tasks have
-    deadlines. `wait_until_promotable` delays a promotion until this node's promises to the old primary have expired.
+    deadlines. `wait_until_promotable` delays a promotion and any task until this node's promises to the old primary have ended.
 
     `prepare_handover` receives the name of a volume whose writers have stopped, before its last sync.
     """
@@ -109,6 +109,7 @@ class VolumeReplicator:
         self._peers = peers
         self._node_id = node_id
         self._wait_for_lease = wait_for_lease
+        self._wait_until_promotable = wait_until_promotable
         self._prepare_handover = prepare_handover
         self._workspaces = MemoryWorkspaces(volumes.memory_dir)
         self._helpers = ReplicationHelperPool()
@@ -225,6 +226,8 @@ class VolumeReplicator:
         """Wait until a task may use these volumes on this node, or raise Unavailable. Volumes without a placement are always ready."""
         await self._loaded.wait()
         for name in names:
+            if self._own_placement(name):
+                await self._wait_until_promotable(name)  # even if no replica is promoted, as with an empty volume
             with suppress(TimeoutError):
                 async with asyncio.timeout(_ADOPTION_TIMEOUT):
                     while (placement := self._own_placement(name)) and self.roles.awaits_managers(placement):

@@ -34,6 +34,21 @@ async def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncItera
     await local.close()
 
 
+async def test_task_without_any_data_waits_for_the_promise_to_the_former_primary(volumes: LocalVolumeStore) -> None:
+    awaited: list[str] = []
+
+    async def wait_until_promotable(name: str) -> None:
+        awaited.append(name)
+
+    replicator = VolumeReplicator(
+        volumes, create_quiescer(volumes), cast(Any, None), lambda: "b", wait_until_promotable=wait_until_promotable
+    )
+    replicator.set_desired({"data": make_volume_placement(node_id="b", replicas=())}, {})
+    await replicator.load()
+    await replicator.ensure_ready(["data"])
+    assert awaited == ["data"]
+
+
 async def test_failing_replica_store_blocks_syncs_but_not_other_tasks(
     volumes: LocalVolumeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
