@@ -71,6 +71,7 @@ PREVIEWS = "previews"  # an older manager cannot read them in the log, and an ol
 STACK_ALIASES = "stack aliases"  # an older node would drop `ServiceEndpoint.stack_aliases`
 IMAGE_WAITS = "image waits"  # an older manager would not ask its nodes to pull an image for a drain
 DEPLOY_ANNOUNCEMENTS = "deploy announcements"  # an older leader would send nothing for the topic `deployed`
+OFFERED_PROMISES = "offered promises"  # an older primary fences its tasks while the only manager reboots
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -89,6 +90,7 @@ SUPPORTED_FEATURES = [
     FILE_GENERATIONS,
     FILES_SUBPATHS,
     PLANNED_SHUTDOWNS,
+    OFFERED_PROMISES,
     MAINTENANCE,
     IMPORT_FENCES,
     PEER_LIVENESS,

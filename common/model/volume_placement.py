@@ -16,6 +16,7 @@ from common.model.slot_pin import AnonymousVolume
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration, so that workers of earlier releases do not fence either
+REBOOT_ALLOWANCE = 600.0  # seconds for which a primary keeps its lease after the only manager has shut down cleanly
 BACKUP_ERROR_PREFIX = "backup: "  # distinguishes errors of backups in `VolumeState.error`
 
 

@@ -142,7 +142,7 @@ def check_sole_manager(view: StoreView) -> Iterator[Finding]:
     if manager and names:
         text = (
             f"the only manager holds data of replicated volume {summarize_names(names)}: while it is down, no failover is "
-            "possible, and tasks that write to that data are stopped on other nodes too"
+            "possible, and tasks that write to that data are stopped on other nodes too, unless it only reboots cleanly"
         )
         yield Finding(Kind.SOLE_MANAGER, WARNING, node_name(manager), text, ADD_MANAGERS_HINT)
 

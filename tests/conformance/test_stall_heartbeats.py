@@ -107,6 +107,16 @@ async def test_heartbeats_stop_when_the_loop_hangs_for_good(
         await manager.wait_until_closed()
 
 
+async def test_promises_are_offered_for_the_whole_stall(worker: StalledWorker) -> None:
+    async with worker.stall() as manager:
+        worker.has_hung_disk = True
+        await manager.wait_until_closed()
+        assert worker.is_offering
+
+        worker.disk_responds.set()
+        await eventually(lambda: not worker.is_offering)
+
+
 async def test_sole_node_keeps_sending_heartbeats(worker: StalledWorker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stall_heartbeats, "MAX_DISK_STALL", 0.0)
     worker.has_other_nodes = False

@@ -9,6 +9,7 @@ from common.model import Node, ServiceSpec
 from common.model.shared import EXTERNAL_LABEL, Mount, VolumeOptions
 from common.reasons import Reason
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
+from manager.findings.volumes import promotion_findings
 from manager.state.services.task_condition import find_task_reason
 from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject
@@ -110,6 +111,41 @@ def test_removing_the_node_ends_the_tie(specs: list[ServiceSpec]) -> None:
     site.cluster.advance(30)
     assert site.primary != "a"
     assert site.is_serving
+
+
+def report_promises(site: Site, seconds: int) -> None:
+    placement = site.volumes["data"].placement
+    states = {id: replace(state, promise_seconds=seconds * (id != "a")) for id, state in placement.states.items()}
+    site.cluster.commit(PutObject(replace(placement, states=states)))
+
+
+@pytest.mark.parametrize("is_removed", [False, True], ids=["down", "removed"])
+def test_volume_stays_until_the_replicas_promise_has_ended(is_removed: bool) -> None:
+    site = Site(DB)
+    report_promises(site, 630)
+    site.lose_primary(100)
+    assert "not to take over has expired, which takes up to 630s" in site.explain_wait()
+    if is_removed:
+        site.cluster.commit(DeleteObject(site.cluster.view.get(Node, "a")))
+    site.cluster.advance(100)
+    assert site.primary == "a"
+
+    report_promises(site, 0)
+    site.cluster.advance(1)
+    assert site.primary != "a"
+
+
+def test_status_explains_why_a_chosen_replica_is_not_promoted_yet() -> None:
+    site = Site(DB)
+    report_promises(site, 630)
+    site.lose_primary(100)
+    assert not [*promotion_findings(site.cluster.view, site.volumes["data"].placement)]
+
+    site.cluster.commit(*choose_volume(site.cluster.view, "data", ChooseVolumeRequest(node="b")))
+    [finding] = promotion_findings(site.cluster.view, site.volumes["data"].placement)
+    assert finding.text.startswith(
+        "volume data is unavailable until the promise of node b not to take over has expired"
+    )
 
 
 def test_suggested_command_ends_the_tie() -> None:

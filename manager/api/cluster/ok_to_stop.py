@@ -13,6 +13,8 @@ from aiohttp import web
 
 from common.api import http
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
+from common.model.feature_gates import OFFERED_PROMISES
+from common.model.volume_placement import REBOOT_ALLOWANCE
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
 from manager.scheduling.scheduler.filters import (
@@ -23,7 +25,7 @@ from manager.scheduling.scheduler.filters import (
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
-from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT
+from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, require_object, unique_node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
 from manager.state.stack_policy import (
@@ -93,7 +95,8 @@ def _loses_quorum(state: ClusterCheckInput, node: Node) -> bool:
 def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[DoctorFinding]:
     """Report replicated volumes that would fail over and lose writes, or that would be unavailable without a quorum.
 
-    Without a quorum, a primary keeps its lease only while all other nodes of the volume respond (worker/storage/fencing).
+    Without a quorum, a primary keeps its lease only while all other nodes of the volume respond, or have offered a
+    promise (worker/storage/fencing).
     """
     view, loses_quorum = state.view, _loses_quorum(state, node)
     for placement in view.all(VolumePlacement) if loses_quorum else view.find(VolumePlacement, "node", node.id):
@@ -108,6 +111,13 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
             text += ", unless the node shuts down cleanly"
             hint = _suggest_drain(view, node, "move it without loss:")
             yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
+        elif loses_quorum and _survives_reboot(view, placement, node):
+            text = (
+                f"tasks that write to volume {name} on {describe_nodes(view, [placement.primary])} keep running if this "
+                f"node shuts down cleanly, but would be stopped if it stays off for {REBOOT_ALLOWANCE / 60:.0f} minutes"
+            )
+            hint = "for longer maintenance, deploy the volume with `failover_after: never` until this node is back"
+            yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)
         elif loses_quorum and any(id == node.id or not is_node_ready(view, id) for id in placement_node_ids(placement)):
             text = (
                 f"tasks that write to volume {name} on {describe_nodes(view, [placement.primary])} would be stopped within "
@@ -115,6 +125,18 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
             )
             hint = f"{ADD_MANAGERS_HINT}, or deploy the volume with `failover_after: never` until this node is back"
             yield DoctorFinding(level=ERROR, topic="volumes", text=text, next=hint)
+
+
+def _survives_reboot(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    """Return whether the primary needs a promise from the node, and gets it before a clean shutdown."""
+    manager = find_sole_manager(view)
+    primary = view.get(Node, placement.primary)
+    node_ids = {*placement_node_ids(placement)}
+    if manager is None or manager.id != node.id or node.id not in node_ids:
+        return False
+    if primary is None or OFFERED_PROMISES not in primary.description.features:
+        return False
+    return all(is_node_ready(view, id) for id in node_ids)
 
 
 def _is_reachable(node: Node) -> bool:

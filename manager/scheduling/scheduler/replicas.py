@@ -134,7 +134,7 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
         (id for id in existing if _can_keep_replica(view, placement, id)),
         key=lambda id: (not has_current_replica(placement, id), id),
     )
-    # The only manager comes last: while it is down, its replica cannot renew the primary's lease, so the writers are fenced.
+    # The only manager comes last: if it fails, its replica cannot renew the primary's lease, so the writers are fenced.
     # Only a node that one of the volume's services cannot use is worse, such as one that lacks a read-only host path.
     manager_id = manager.id if (manager := find_sole_manager(view)) else ""
     users = [*services_pinned_to_volume(view, placement.spec.name)]

@@ -107,8 +107,8 @@ def _describe_topology_problem(view: StoreView, spec: ServiceSpec, volume: Volum
     manager = find_sole_manager(view)
     if manager is not None and len(nodes) == volume.copies + 1 and any(node.id == manager.id for node in nodes):
         return (
-            f"one copy must be on {node_name(manager)}, the only manager. While that node is down, the volume cannot fail over "
-            f"and the tasks that write to it are stopped: {ADD_MANAGERS_HINT}"
+            f"one copy must be on {node_name(manager)}, the only manager. While that node is down, the volume cannot fail over. "
+            f"If it fails, the tasks that write to the volume are stopped: {ADD_MANAGERS_HINT}"
         )
     return ""
 

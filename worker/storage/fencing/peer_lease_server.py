@@ -29,6 +29,7 @@ from common.errors import Conflict, InvalidArgument, Unavailable
 from common.fs.durable import write_file_atomically
 from common.identity.tls import PeerIdentity
 from common.model import SECOND, VolumePlacement
+from common.model.volume_placement import REBOOT_ALLOWANCE
 from common.protocol import wire
 from worker.peers.server import PeerRoute
 from worker.storage.fencing.held_promises import OfferedPromise
@@ -38,9 +39,7 @@ PROMISE_PATH = "/shoal/v1/promise"
 MAX_PROMISE_DURATION = 24 * 3600.0  # seconds
 SAVE_RETRY_DELAY = 10.0  # seconds
 POLL_INTERVAL = 1.0  # seconds
-# An offered promise lasts for the failover timeout plus one of these, which is how long the primary can renew its lease with it.
-REBOOT_ALLOWANCE = 600.0  # seconds
-STALL_ALLOWANCE = 10.0  # seconds
+STALL_ALLOWANCE = 10.0  # seconds for which a primary can renew its lease with one offer
 
 log = structlog.get_logger()
 
@@ -354,6 +353,7 @@ class VolumePeerLeaseServer:
 
 
 def _duration(placement: VolumePlacement, allowance: float) -> float:
+    """Return the seconds that a promise must last if the primary renews its lease with it for `allowance` seconds."""
     return placement.spec.failover_after / SECOND + allowance
 
 

@@ -20,6 +20,7 @@ from common.model import (
     VolumePlacementSpec,
     VolumeState,
 )
+from common.model.feature_gates import SUPPORTED_FEATURES
 from common.model.service import Placement, Schedule, ServiceMode
 from common.model.shared import Driver, Mount, VolumeOptions
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, UNKNOWN, WARNING, NodeStopImpact
@@ -94,6 +95,27 @@ async def test_stopping_manager_reports_replicated_volumes(
     nodes = [*make_managers(*[True] * managers), make_node("w1"), make_node("w2")]
     texts = [text for _, text in await findings_if_offline("m0", *nodes, placement) if "volume" in text]
     assert [text.startswith(expected) for text in texts] == ([True] if expected else [])
+
+
+@pytest.mark.parametrize(
+    ("managers", "other_replica", "level", "expected"),
+    [
+        (1, "ready", WARNING, "keep running if this node shuts down cleanly"),
+        (1, "down", ERROR, "would be stopped within 60s"),
+        (2, "ready", ERROR, "would be stopped within 60s"),
+    ],
+)
+async def test_only_manager_can_reboot_without_stopping_a_current_primary(
+    managers: int, other_replica: str, level: str, expected: str
+) -> None:
+    spec = VolumePlacementSpec(name="data", copies=2)
+    placement = VolumePlacement(id="p", spec=spec, primary="w1", replicas=["m0", "w2"])
+    primary = make_node("w1")
+    primary = replace(primary, description=replace(primary.description, features=SUPPORTED_FEATURES))
+    nodes = [*make_managers(*[True] * managers), primary, make_node("w2", state=other_replica)]
+    [finding] = [each for each in await findings_if_offline("m0", *nodes, placement) if "volume" in each[1]]
+    assert finding[0] == level
+    assert expected in finding[1]
 
 
 def make_service(*mounts: Mount, only: str = "", job: bool = False, cron: str = "") -> Service:

@@ -64,6 +64,16 @@ async def test_writers_are_suspended_until_the_lease_is_renewed(primary):
     assert not primary.db.suspended
 
 
+async def test_writers_keep_running_while_an_offer_rules_out_a_failover(primary):
+    held = primary.lease.held_promises
+    held.accept_offer("b", PromiseOffer(held.issue_ticket(), [OfferedPromise("data", 1, 80)]))
+    await primary.advance(20)
+    assert not primary.db.suspended
+
+    await primary.advance(1)
+    assert primary.db.suspended
+
+
 async def test_writer_that_a_user_has_paused_is_suspended_too(primary):
     primary.db.paused = True
     await primary.advance(5)
