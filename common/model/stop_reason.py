@@ -25,6 +25,7 @@ class StopReason(StrEnum):
 
     # A manager decided it.
     NODE_DOWN = "node_down"
+    NODE_RETURNED = "node_returned"
     ORPHANED = "orphaned"
     CONSTRAINT_VIOLATED = "constraint_violated"
     REBALANCED = "rebalanced"
@@ -78,6 +79,7 @@ _DESCRIPTIONS: dict[str, str] = {
     StopReason.NODE_SHUTDOWN: "the node was shut down",
     StopReason.CONTAINER_STOPPED: "a user stopped its container",
     StopReason.NODE_DOWN: "the node was down",
+    StopReason.NODE_RETURNED: "the node of the task that it was to replace has returned",
     StopReason.ORPHANED: "the node was down for a day",
     StopReason.CONSTRAINT_VIOLATED: "the node no longer satisfied the placement constraints",
     StopReason.REBALANCED: "rebalancing moved it to another node",

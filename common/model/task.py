@@ -109,6 +109,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
+    has_writable_mount: bool = False  # extension: the opposite, for every task; older workers do not report it
     hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/containers/slot_hostname.py)
     dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
     volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data
@@ -176,7 +177,8 @@ class Task(Object, frozen=True, kw_only=True):
     - `settled_at`: when a rolling update saw this task running and healthy.
     - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/tasks/balance.py).
     - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/images/drain_images.py).
-    - `node_wait_reason`: why it stays on a node that is down (manager/loops/tasks/node_waits.py).
+    - `node_wait_reason`: why it stays on a silent node (manager/loops/tasks/silence_decision.py).
+    - `awaits_successor`: its node fell silent, and it is undecided whether it or a successor stays (manager/loops/tasks/handovers.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
     - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/tasks/stop_reasons.py).
     """
@@ -214,5 +216,6 @@ class Task(Object, frozen=True, kw_only=True):
     replaces: str = ""
     node_wait_reason: str = ""
     waited_for_node: bool = False
+    awaits_successor: bool = False
     image_wait: ImageWait | None = None
     stop_reason: str = ""

@@ -117,7 +117,8 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     that is None. `preserves_client_ip` is copied from a node's description. `sources` are the addresses other than
     `host` from which the node's VXLAN packets may come, or None if the node or the manager runs an earlier release.
 
-    `is_down` marks a task whose node is down. It `is_abandoned` if it will be stopped when the node returns.
+    `is_down` marks a task whose node is down. It `is_being_replaced` while a successor starts, and `is_abandoned` if it will be stopped
+    when the node returns.
     """
 
     network_id: str
@@ -131,6 +132,7 @@ class Peer(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     sources: list[str] | None = None
     is_down: bool = False
     is_abandoned: bool = False
+    is_being_replaced: bool = False
 
 
 class BlobAssignment(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

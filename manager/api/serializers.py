@@ -157,6 +157,7 @@ def task_json(view: StoreView, task: Task) -> Json:
             replaces="",
             node_wait_reason="",
             waited_for_node=False,
+            awaits_successor=False,
             stop_reason=task_stop_reason(task),
             image_wait=None,
             spec=None,
@@ -238,6 +239,7 @@ def _task_status_json(view: StoreView, task: Task) -> Json:
         replace(status, err=task_status_message(view, task), healthy=True, up_since=None, stateless=False, hostname="")
     )
     raw.pop("ClosedPorts", None)
+    raw.pop("HasWritableMount", None)
     raw.pop("UnopenedPorts", None)
     raw.pop("RestoreError", None)
     raw.pop("ReloadError", None)

@@ -24,7 +24,7 @@ from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
 from manager.state.services.replacement import is_replacing_task
 from manager.state.tasks.scale import wakes_on_request
-from manager.state.tasks.slots import desired_replicas, is_job, is_on_lost_node
+from manager.state.tasks.slots import desired_replicas, is_handing_over, is_job, is_on_lost_node
 from manager.state.tasks.specs import route_ports, target_port_overrides
 from manager.state.tasks.task_counts import permanently_finished_tasks
 from manager.state.web.maintenance import apply_maintenance
@@ -174,6 +174,7 @@ def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Itera
             build_task_backend(before, network_id) != build_task_backend(after, network_id)
             or _has_error(before) != _has_error(after)
             or _dns_name(before) != _dns_name(after)
+            or _is_handing_over(before) != _is_handing_over(after)
         ):
             yield endpoint_id(task.service_id, network_id)
 
@@ -190,6 +191,7 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
     tasks = view.find(Task, "service", service.id)
     serving = tasks if _receives_traffic(service, is_ingress=is_ingress) else ()
     started = {task.id: task for task in serving if _is_started(task) and not is_on_lost_node(view, task)}
+    started = _without_replaced_tasks(started)
     ready = _select_ready_ids(view, service, started, is_ingress=is_ingress)
     preferred = _find_preferred_task([started[id] for id in ready]) if is_ingress else None
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
@@ -214,6 +216,12 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
 def _receives_traffic(service: Service, *, is_ingress: bool) -> bool:
     """Return whether the service's tasks can be backends. Among jobs, only a one-off command is, for the ports that it publishes."""
     return not is_job(service) or (is_ingress and ONE_OFF_LABEL in service.spec.labels)
+
+
+def _without_replaced_tasks(started: dict[str, Task]) -> dict[str, Task]:
+    """Leave out the tasks on nodes from which the manager may be cut off, once their clients have another task to go to."""
+    others = {id: task for id, task in started.items() if not is_handing_over(task)}
+    return others if any(map(_is_ready, others.values())) else started
 
 
 def _select_ready_ids(view: StoreView, service: Service, started: dict[str, Task], *, is_ingress: bool) -> set[str]:
@@ -242,6 +250,10 @@ def _holds_requests(view: StoreView, service: Service) -> bool:
 
 def _has_error(task: Task | None) -> bool:
     return task is not None and bool(task.status.err)
+
+
+def _is_handing_over(task: Task | None) -> bool:
+    return task is not None and is_handing_over(task)
 
 
 def _dns_name(task: Task | None) -> str:

@@ -319,6 +319,7 @@ class NodeAssignments:
             replaces="",
             node_wait_reason="",
             waited_for_node=False,
+            awaits_successor=False,
             image_wait=None,
             stop_reason="",
             service_annotations=labels or None,

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from common.model import AttachedContainer, Cluster, Network, Node, Task, TaskState, WireGuard
 from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.protocol.wire import Peer
-from manager.state.tasks.slots import is_on_lost_node, should_task_run
+from manager.state.tasks.slots import is_handing_over, is_on_lost_node, should_task_run
 from manager.store.base import StoreView
 
 _CONTAINER_SEPARATOR = "@"  # between the node ID and the container ID
@@ -45,7 +45,8 @@ def build_network_peer(view: StoreView, id: str) -> Peer | None:
         preserves_client_ip=owner == node_id and node is not None and node.description.preserves_client_ip,
         wireguard=_wireguard_keys(node) if _is_encrypted(view, network_id) else None,
         sources=data_path_sources(node),
-        is_down=task is not None and _is_down(node),
+        is_down=task is not None and (_is_down(node) or is_handing_over(task)),
+        is_being_replaced=_is_being_replaced(task),
         is_abandoned=_is_abandoned(view, task),
     )
 
@@ -74,7 +75,7 @@ def peer_ids_on_network(view: StoreView, network_id: str) -> Iterator[str]:
 
 def peers_affected_by_task(view: StoreView, before: Task | None, after: Task | None) -> Iterable[str]:
     nodes = {task.node_id for task in (before, after) if task is not None}
-    affects_all = len(nodes) > 1 or _is_abandoned(view, before) != _is_abandoned(view, after)
+    affects_all = len(nodes) > 1 or _outage_flags(view, before) != _outage_flags(view, after)
     return _changed_ids(_task_addresses(before), _task_addresses(after), include_unchanged=affects_all)
 
 
@@ -108,6 +109,14 @@ def _peer_ids_on_node(view: StoreView, node: Node | None) -> Iterator[str]:
 
 def _is_down(node: Node | None) -> bool:
     return node is not None and node.status.state == "down"
+
+
+def _outage_flags(view: StoreView, task: Task | None) -> tuple[bool, bool]:
+    return _is_being_replaced(task), _is_abandoned(view, task)
+
+
+def _is_being_replaced(task: Task | None) -> bool:
+    return task is not None and is_handing_over(task)
 
 
 def _is_abandoned(view: StoreView, task: Task | None) -> bool:

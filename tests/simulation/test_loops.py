@@ -24,6 +24,7 @@ from manager.loops.updates.rollback import roll_back_service
 from manager.state.services.health import ServiceHealth, assess_health
 from manager.state.tasks.canary import awaits_approval, promote_canary
 from manager.store.base import PutObject
+from manager.store.indices import slot_key
 from tests.simulation.cluster import Simulation, template
 
 replace = msgspec.structs.replace
@@ -151,8 +152,12 @@ def test_random_history_converges_to_desired_state(seed: int) -> None:
     for service in view.all(Service):
         wanted = service.spec.mode.replicated.replicas if service.spec.mode.replicated else 3
         running = history.cluster.running(service.id)
-        assert len(running) == wanted, service.spec.name
+        assert len({slot_key(task) for task in running}) == wanted, service.spec.name
         state = service.update_status.state if service.update_status else None
+        # A start-first update that pauses stops no further task, so a slot can keep one of each version.
+        is_paused = state in ("paused", "rollback_paused")
+        distinct = {(slot_key(task), task.spec_version if is_paused else None) for task in running}
+        assert len(distinct) == len(running), service.spec.name
         assert state in FINAL_UPDATE_STATES
         if state in (None, "completed", "rollback_completed"):
             assert {task.spec_version for task in running} <= {service.spec_version}

@@ -5,18 +5,22 @@ from msgspec.structs import replace
 
 from common.model import Autoscale, ServiceSpec, Task, TaskState
 from common.model.service import Schedule, TaskRestartPolicy
+from common.model.stop_reason import StopReason
 from manager.api.serializers import task_json
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
 from manager.state.services.health import DEGRADED, HEALTHY, assess_health
 from manager.state.status.problems import find_task_problem
 from manager.state.tasks.runs import COMPLETE, FAILED
 from manager.state.tasks.slots import is_waiting_for_node
+from manager.store.base import PutObject
+from manager.validation.admission import admit_new_service
 from tests.simulation.cluster import Simulation
 from tests.simulation.test_autoscale import AutoscaleWorld
 from tests.simulation.test_ordered_replicas import scale, slots
 from tests.simulation.test_schedules import JOB, JobSimulation, utc_time
 from tests.simulation.test_slot_pins import LOOPBACK, bind, deploy, nodes_of, service, update
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
+from tests.simulation.worker import Behavior
 
 SPECS = {
     "volume": volume_service_spec(),
@@ -227,10 +231,9 @@ def test_pinned_job_waits_and_runs_once(kind: str, remaining_time: int) -> None:
     assert (health.state, health.running, health.done) == (HEALTHY, 0, 1)
 
 
-@pytest.mark.parametrize("kind", JOBS)
 @pytest.mark.parametrize("state", [TaskState.FAILED, TaskState.SHUTDOWN])
-def test_job_that_did_not_survive_the_outage_is_retried(kind: str, state: TaskState) -> None:
-    cluster = interrupt_job(JOBS[kind])
+def test_job_that_did_not_survive_the_outage_is_retried(state: TaskState) -> None:
+    cluster = interrupt_job(MIGRATION)
     (task,) = cluster.tasks("job")
 
     cluster.set_node("node0", state="ready")
@@ -260,8 +263,68 @@ def test_scheduled_run_with_retries_waits_across_an_update() -> None:
     assert cluster.states() == [COMPLETE]
 
 
-def test_scheduled_run_without_retries_fails_instead_of_waiting() -> None:
-    cluster = interrupt_job(hourly_job("none"))
+RUNS = {
+    "scheduled": replace(service(), mode=JOB, schedule=Schedule(cron="@hourly")),
+    "pinned scheduled": hourly_job("none"),
+    "one-off": derive_one_off_spec(service(), OneOffOptions(id="1", detach=True)),
+    "pinned one-off": JOBS["one-off"],
+}
+
+
+@pytest.mark.parametrize("kind", RUNS)
+@pytest.mark.parametrize("state", [TaskState.COMPLETE, TaskState.FAILED, TaskState.SHUTDOWN])
+def test_run_without_retries_waits_five_minutes_and_never_starts_again(kind: str, state: TaskState) -> None:
+    cluster = interrupt_job(RUNS[kind])
+    cluster.change_leader()
+    cluster.advance(179)
     (task,) = cluster.tasks("job")
-    assert not is_waiting_for_node(task)
-    assert cluster.states() == [FAILED]
+    assert is_waiting_for_node(task)
+
+    cluster.set_node("node0", state="ready")
+    cluster.report(task, state)
+    cluster.advance(60)
+    assert [(each.id, each.status.state) for each in cluster.tasks("job")] == [(task.id, state)]
+
+
+@pytest.mark.parametrize("kind", ["scheduled", "pinned scheduled", "one-off"])
+def test_run_without_retries_is_given_up_after_five_minutes(kind: str) -> None:
+    cluster = interrupt_job(RUNS[kind])
+    cluster.advance(200)
+    (task,) = cluster.tasks("job")
+    assert task.stop_reason == StopReason.NODE_DOWN
+    assert kind == "one-off" or cluster.states() == [FAILED]
+
+    cluster.set_node("node0", state="ready")
+    cluster.advance(60)
+    assert [each.id for each in cluster.tasks("job")] == [task.id]
+
+
+def test_one_off_run_finishes_on_its_drained_node() -> None:
+    cluster = interrupt_job(RUNS["one-off"])
+    cluster.set_node("node0", state="ready", availability="drain")
+    cluster.advance(60)
+    assert [(task.node_id, task.stop_reason) for task in cluster.tasks("job")] == [("node0", "")]
+
+
+@pytest.mark.parametrize("is_scheduled", [True, False])
+def test_waiting_run_delays_no_failover(cluster: Simulation, is_scheduled: bool) -> None:
+    database = volume_service_spec(copies="1")
+    deploy(cluster, database)
+    volume = SimulatedVolume(cluster)
+    volume.run_round()
+    primary = volume.placement.primary
+    cluster.behavior = lambda task: Behavior(is_busy=True)
+    if is_scheduled:
+        job = replace(database, name="job", mode=JOB, schedule=Schedule(cron="1 0 * * *"))
+    else:
+        job = derive_one_off_spec(database, OneOffOptions(id="1", detach=True))
+    cluster.commit(PutObject(admit_new_service(cluster.view, "job", job)))
+    cluster.advance(70)
+
+    cluster.set_node(primary, state="down")
+    cluster.advance(59)
+    assert [is_waiting_for_node(task) for task in cluster.tasks("job")] == [True]
+
+    cluster.advance(3)
+    assert volume.placement.primary != primary
+    assert [task.stop_reason for task in cluster.tasks("job")] == [StopReason.VOLUME_FAILOVER]

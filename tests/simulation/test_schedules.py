@@ -238,7 +238,7 @@ def test_on_demand_run_of_unscheduled_job_uses_its_own_arguments() -> None:
     assert len(cluster.tasks("job")) == 1
 
 
-def test_global_job_run_fails_instead_of_waiting_for_down_node() -> None:
+def test_global_job_run_fails_after_waiting_five_minutes_for_a_down_node() -> None:
     cluster = JobSimulation(
         Schedule(cron="@hourly"), utc_time("2026-01-01 00:10"), mode=ServiceMode(global_job=GlobalJob())
     )
@@ -248,7 +248,10 @@ def test_global_job_run_fails_instead_of_waiting_for_down_node() -> None:
     assert len(cluster.tasks("job")) == 2
     cluster.set_node("node1", state="down")
     cluster.busy = False
-    cluster.advance(60)
+    cluster.advance(299)
+    assert cluster.states() == [RUNNING]
+
+    cluster.advance(20)
     [run] = cluster.runs()
     assert (run.state, run.err) == (FAILED, "node is down")
 
@@ -275,7 +278,7 @@ def test_run_on_lost_node_fails_and_is_not_repeated() -> None:
     cluster = busy_job()
     cluster.add_node("node1")
     cluster.set_node("node0", state="down")
-    cluster.advance(60)
+    cluster.advance(320)
     assert ([(run.state, run.err) for run in cluster.runs()], len(cluster.tasks("job"))) == (
         [(FAILED, "node is down")],
         1,

@@ -52,6 +52,7 @@ def update_image(cluster: Simulation) -> None:
 def lose_node(cluster: Simulation) -> None:
     cluster.add_node("node1", labels={"zone": "a"})
     cluster.set_node("node0", state="down")
+    cluster.advance(1)
 
 
 ACTIONS: dict[StopReason, Callable[[Simulation], None]] = {

@@ -18,10 +18,12 @@ from cli.service.health import (
 from cli.service.progress import LIVE_STATES
 from cli.stack.run.files import OneOffFiles
 from cli.terminal.attached import AttachOptions
+from common.model.stop_reason import StopReason, describe_stop_reason
 from common.reasons import UNHEALTHY_REASONS, Reason
 
 MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.01, 0.5  # seconds
 QUIET_PERIOD = 2.0  # seconds before the reason for a delay is reported
+_LOST_NODE_REASONS = (StopReason.NODE_DOWN, StopReason.NODE_REMOVED, StopReason.VOLUME_FAILOVER)
 
 
 def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions, files: OneOffFiles) -> int:
@@ -53,17 +55,25 @@ def wait_for_one_off_task(client: DaemonClient, job: str, *states: str) -> dict[
     """Return the job's task once it is in one of `states`, and report what delays it. Raises CliError if it ends otherwise."""
     started_at, reported = client.clock.monotonic(), ""
     while True:
-        for task in client.get("/tasks", filters={"service": [job]}):
+        tasks = client.get("/tasks", filters={"service": [job]})
+        for task in tasks:
             status = task["Status"]
             if status["State"] in states or (status["State"] == "failed" and "running" in states and _has_run(status)):
                 return dict(task)
             if status["State"] not in LIVE_STATES:
                 reason = status.get("Err") or f"its task is in state {status['State']}"
                 raise CliError(f"cannot start the command: {reason}", start_failure_exit_code(reason.lower()))
+            if task.get("StopReason") in _LOST_NODE_REASONS and _has_no_successor(task, tasks):
+                cause = describe_stop_reason(task["StopReason"])
+                raise CliError(f"the command has no result because {cause}: check whether it ran", EXIT_DAEMON)
         elapsed = client.clock.monotonic() - started_at
         if elapsed > QUIET_PERIOD:
             reported = _report_delay(client, job, reported)
         client.clock.sleep(min(max(elapsed / 20, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+
+
+def _has_no_successor(task: dict[str, Any], tasks: list[dict[str, Any]]) -> bool:
+    return all(other is task or "StopReason" in other for other in tasks)
 
 
 def _has_run(status: dict[str, Any]) -> bool:

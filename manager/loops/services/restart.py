@@ -6,6 +6,8 @@ until then. After a boot, it also waits for its dependencies (manager/state/serv
 
 On a drained node, a healthy task first waits until a suitable node has its image (manager/loops/images/drain_images.py). A task of a
 start-first service then keeps running until its successor is healthy.
+
+A task on a silent node may keep running next to its successor too (manager/loops/tasks/silence_decision.py). It does not fill its slot.
 """
 
 from __future__ import annotations
@@ -23,7 +25,6 @@ from common.model.stop_reason import StopReason
 from common.reasons import BOOT_REASONS, Reason
 from manager.loops.base import Requeue, TaskCreatingLoop, TaskEvent
 from manager.loops.images.drain_images import DrainImagePlanner
-from manager.loops.tasks.node_waits import find_node_wait_reason
 from manager.loops.tasks.restart_backoff import (
     find_delayed_dependents,
     is_task_start_held,
@@ -31,15 +32,18 @@ from manager.loops.tasks.restart_backoff import (
     next_restart_count,
     restart_due_at,
 )
+from manager.loops.tasks.silence_decision import Action, decide_on_silence
 from manager.loops.updates.handover import has_temporary_address
 from manager.loops.updates.ordered import can_evict, task_became_healthy
 from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.disruption import is_running_healthy
+from manager.state.services.silent_tasks import is_on_silent_node
 from manager.state.services.stable_version import runs_fallback_version
+from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
-from manager.state.services.update_order import starts_replacement_first
+from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
 from manager.state.tasks.runs import active_job_runs
 from manager.state.tasks.slots import (
@@ -48,6 +52,7 @@ from manager.state.tasks.slots import (
     awaits_dependencies,
     can_keep_tasks,
     choose_task_version,
+    is_handing_over,
     is_job,
     is_on_lost_node,
     is_task_stopped,
@@ -60,7 +65,6 @@ from manager.state.tasks.slots import (
     should_task_run,
     shut_down_task,
     task_lifecycle_changed,
-    task_waits_for_down_node,
 )
 from manager.state.tasks.specs import is_replaced_version
 from manager.state.volumes.volumes import awaits_volume_move
@@ -126,7 +130,12 @@ class TaskRestartLoop(TaskCreatingLoop):
         if service is None or service.pending_delete:
             return
 
+        original = next(filter(is_handing_over, tasks), None)
         evicted = _find_evicted_tasks(view, service, tasks)
+        if original and original not in evicted:
+            yield from self._reconcile_successor(view, service, tasks, original, evicted)
+            return
+
         waits = _plan_image_waits(view, service, tasks, evicted, planner)
         to_replace = [task for task in evicted if task.id not in waits]
         alive = [task for task in filter(should_task_run, tasks) if task not in to_replace]
@@ -141,6 +150,29 @@ class TaskRestartLoop(TaskCreatingLoop):
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
             yield from self._release_held_task(view, service, tasks, alive[0])
+
+    def _reconcile_successor(
+        self, view: StoreView, service: Service, tasks: list[Task], original: Task, evicted: list[Task]
+    ) -> Iterator[Change | Requeue]:
+        """Keep one task next to an original on a silent node. That can also be the replacement of an update."""
+        yield from (shut_down_task(task, _replacement_reason(view, task)) for task in evicted)
+
+        others = [task for task in tasks if task is not original and task.desired_state is not TaskState.REMOVE]
+        live = next(filter(should_task_run, others), None)
+        if live is not None:
+            if live not in evicted and live.replaces == original.id and is_task_start_held(live):
+                yield from _start_when_due(view, service, tasks, live, is_new_leader=self._is_new_leader())
+            return
+
+        attempts = [task for task in others if task.replaces == original.id]
+        failures = [task for task in attempts if task.status.state in EXITED_STATES]
+        previous = failures[-1] if failures else original
+        if successor := self._create_successor(view, service, previous, original.spec_version):
+            yield PutObject(original)  # conflicts with another key of this batch that would create a successor too
+            yield PutObject(replace(successor, replaces=original.id))
+
+    def _is_new_leader(self) -> bool:
+        return self._leader_age() < STATUS_REPORT_PERIOD.total_seconds()
 
     def _refill_slot(self, view: StoreView, service: Service, previous: Task) -> Iterator[Change]:
         if _stays_stopped_after_boot(service, previous) or _has_user_stopped_service(view, service, previous):
@@ -162,8 +194,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         """Start the task when it is due. Replace it if its version was superseded, or if it has a temporary address."""
         version = task.spec_version if is_job(service) else choose_task_version(service, tasks, task)
         if version == task.spec_version and not has_temporary_address(service, task):
-            is_new_leader = self._leader_age() < STATUS_REPORT_PERIOD.total_seconds()
-            yield from _start_when_due(view, service, tasks, task, is_new_leader=is_new_leader)
+            yield from _start_when_due(view, service, tasks, task, is_new_leader=self._is_new_leader())
             return
 
         yield shut_down_task(task, StopReason.SUPERSEDED)
@@ -172,10 +203,12 @@ class TaskRestartLoop(TaskCreatingLoop):
 
     def _create_overlapping_successor(self, service: Service, task: Task) -> Task:
         """Create a task that starts while `task` still runs."""
-        successor = new_task(service, self._new_id(), slot=task.slot, version=_overlapping_version(service, task))
+        successor = new_task(service, self._new_id(), slot=task.slot, version=overlapping_version(service, task))
         return replace(successor, replaces=task.id, restarts=task.restarts)
 
-    def _create_successor(self, view: StoreView, service: Service, task: Task) -> Task | None:
+    def _create_successor(
+        self, view: StoreView, service: Service, task: Task, version: Version | None = None
+    ) -> Task | None:
         if task.slot == 0 and not can_keep_tasks(view.get(Node, task.node_id)):
             return None
         exited = task.status.state in EXITED_STATES
@@ -184,7 +217,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         if not exited and must_not_restart_elsewhere(service, task):
             return None
         node_id = "" if task.slot else task.node_id
-        version = choose_task_version(service, view.find(Task, "slot", slot_key(task)), task)
+        version = version or choose_task_version(service, view.find(Task, "slot", slot_key(task)), task)
         run = _active_run(service, task)
         if is_job(service) and run is None:
             return None
@@ -192,12 +225,6 @@ class TaskRestartLoop(TaskCreatingLoop):
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
         return _inherit_restart_history(service, task, successor) if exited else successor
-
-
-def _overlapping_version(service: Service, task: Task) -> Version:
-    if is_update_paused(service) and not service.canary_state:
-        return task.spec_version  # the current one has failed
-    return choose_task_version(service, (task,), task)
 
 
 def _find_evicted_tasks(view: StoreView, service: Service, slot_tasks: list[Task]) -> list[Task]:
@@ -217,7 +244,7 @@ def _plan_image_waits(
             continue  # its successor is already on its way
 
         if starts_replacement_first(view, service, task):
-            version = _overlapping_version(service, task)
+            version = overlapping_version(service, task)
         else:
             version = choose_task_version(service, slot_tasks, task)
         if wait := planner.plan_wait(task, version):
@@ -237,7 +264,7 @@ def _record_image_waits(view: StoreView, alive: list[Task], waits: dict[str, Tas
 
 def _is_being_drained(view: StoreView, task: Task) -> bool:
     node = view.get(Node, task.node_id)
-    return node is not None and node.spec.availability == "drain" and node.status.state != "down"
+    return node is not None and node.spec.availability == "drain" and not node.status.is_silent
 
 
 def _stays_stopped_after_boot(service: Service, task: Task) -> bool:
@@ -294,7 +321,7 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
     If the replacement fails or fits on no node, the task is evicted anyway, so that the drain completes. A new version
     that has yet to prove itself is no such replacement: the updater decides when it takes over.
     """
-    if not task.slot or is_job(service) or service.spec.one_by_one or is_on_lost_node(view, task):
+    if not task.slot or is_job(service) or service.spec.one_by_one or _is_unreachable(view, task):
         return False
     if not is_running_healthy(task) or not starts_replacement_first(view, service, task):
         return False
@@ -308,6 +335,10 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
         return False
     live = filter(should_task_run, others)
     return all(_is_still_starting(view, service, other) for other in live)
+
+
+def _is_unreachable(view: StoreView, task: Task) -> bool:
+    return is_on_lost_node(view, task) or is_on_silent_node(view, task)
 
 
 def _awaits_guarded_update(service: Service, task: Task) -> bool:
@@ -362,12 +393,13 @@ def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
         return False
     if task.status.state.terminal:
         return not (is_job(service) and task.status.state == TaskState.COMPLETE)
-    if not task.node_id or task_waits_for_down_node(view, service, task):
+    if not task.node_id:
         return False
-    if can_keep_tasks(view.get(Node, task.node_id)):
+    node = view.get(Node, task.node_id)
+    if node is None or node.status.is_silent:
+        return decide_on_silence(view, service, task).action is Action.STOP
+    if can_keep_tasks(node):
         return must_evacuate_task(view, service, task)
-    if is_on_lost_node(view, task):
-        return not find_node_wait_reason(view, service, task)
     if must_not_restart_elsewhere(service, task):
         return False  # it finishes on the drained node
     return not awaits_volume_move(view, service, task) and can_evict(view, service, task)
@@ -398,7 +430,7 @@ def _start_when_due(
     if awaits_dependencies(service) and task.spec_version == service.spec_version:
         return
     predecessors = [other for other in tasks if not should_task_run(other) and other.created_at <= task.created_at]
-    if not all(is_task_stopped(view, other) for other in predecessors):
+    if not all(is_task_stopped(view, other) or is_presumed_lost(view, service, other) for other in predecessors):
         return
     if not task.consecutive_restarts and predecessors and _exited_unprompted(predecessors[-1], task):
         task = replace(task, consecutive_restarts=1)  # created by an older release that did not count restarts
@@ -428,6 +460,8 @@ def _affects_slot(change: ObjectChange) -> bool:
         return True  # a deploy has reset the backoff
     if before and after and before.image_wait != after.image_wait:
         return True
+    if before and after and is_handing_over(before) != is_handing_over(after):
+        return True
     return task_lifecycle_changed(change) and not _is_new_unheld_task(change)
 
 
@@ -444,6 +478,8 @@ def _affects_held_tasks(change: ObjectChange) -> bool:
 
 def _exited_unprompted(predecessor: Task, task: Task) -> bool:
     """Return whether the predecessor exited without being stopped by the cluster or replaced by an update."""
+    if task.replaces:
+        return False  # it follows a task that has not exited
     return predecessor.status.state in EXITED_STATES and predecessor.spec_version == task.spec_version
 
 

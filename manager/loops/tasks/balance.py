@@ -106,10 +106,12 @@ class TaskRebalancer(TaskCreatingLoop):
             if old_active:
                 self._failed_services.add(replacement.service_id)
             del self._moving[replacement.id]
+        elif old is not None and old.awaits_successor:
+            del self._moving[replacement.id]  # see manager/loops/tasks/handovers.py
         elif task.status.state.order < TaskState.ASSIGNED.order:
             if not old_active or view.now > task.created_at + SCHEDULING_TIMEOUT:
                 yield remove_task(task, StopReason.REBALANCE_ABORTED)  # its slot can then be filled on any node
-        elif old is None or is_task_stopped(view, old):
+        elif old is None or old.status.state.terminal or (not old_active and is_task_stopped(view, old)):
             del self._moving[replacement.id]
         elif old_active and _is_stable(view, task):
             yield shut_down_task(old, StopReason.REBALANCED)

@@ -166,6 +166,8 @@ def _schedule_group(
     chooser = NodeChooser(view, first, spec, loads, ready, locality, faulty_nodes, affinity)
     requeue = False
     for task in chain((first,), tasks):
+        if _awaits_withdrawal(view, task):
+            continue
         load = available = chooser.choose_node(task)
         if load is None and (takeover := find_takeover(view, task, spec, allowed, locality)):
             load, available = takeover
@@ -186,6 +188,15 @@ def _schedule_group(
             yield replace(task, status=status.with_reason(_classify_rejection(view, locality, affinity)))
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
+
+
+def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
+    """Return whether the task is the successor of one whose node has returned. On that node, both would use the same data."""
+    original = view.get(Task, task.replaces) if task.replaces else None
+    if original is None or not original.awaits_successor or not holds_resources(original):
+        return False
+    node = view.get(Node, original.node_id)
+    return node is not None and not node.status.is_silent
 
 
 def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinity: NodeAffinity) -> Reason:

@@ -41,7 +41,7 @@ def can_prepare_replacement(view: StoreView, service: Service, task: Task) -> bo
 def is_address_held_by_predecessor(view: StoreView, task: Task, addresses: Iterable[str]) -> bool:
     """Return whether the task that keeps running while `task` is prepared has one of these addresses."""
     live = (other for other in view.find(Task, "slot", slot_key(task)) if should_task_run(other))
-    held = {address for other in live for address in _task_addresses(other)}
+    held = {address for other in live if other.id != task.replaces for address in _task_addresses(other)}
     return is_task_start_held(task) and not held.isdisjoint(map(ip_address, addresses))
 
 

@@ -32,6 +32,7 @@ from manager.state.tasks.canary import keeps_approved_slot
 from manager.state.tasks.slots import (
     EXITED_STATES,
     group_by_slot,
+    is_handing_over,
     is_slot_finished,
     is_task_stopped,
     may_restart,
@@ -479,4 +480,4 @@ def _is_preparing_replacement(slot_tasks: list[Task]) -> bool:
 
 
 def _is_running(task: Task) -> bool:
-    return task.status.state == TaskState.RUNNING
+    return task.status.state == TaskState.RUNNING and not is_handing_over(task)

@@ -182,7 +182,7 @@ class NodeChooser:
             return None
         replaced = self._view.get(Task, task.replaces)
         previous = self._view.get(Node, replaced.node_id) if replaced else previous_task_node(self._view, task)
-        if previous is None or previous.status.is_in_service:
+        if previous is None or (previous.status.is_in_service and not previous.status.is_cut_off):
             return None
         if previous.id not in self._nodes_with_image:
             self._nodes_with_image[previous.id] = self._find_nodes_with_image(previous.id)

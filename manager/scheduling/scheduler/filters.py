@@ -39,7 +39,8 @@ class NodeFilter(Protocol):
 
 def is_schedulable(load: NodeLoad) -> bool:
     """Return whether the node accepts new tasks at all. This is checked once per pass."""
-    return load.node.status.is_in_service and load.node.spec.availability == "active"
+    status = load.node.status
+    return status.is_in_service and not status.is_cut_off and load.node.spec.availability == "active"
 
 
 class ConstraintFilter:
@@ -297,6 +298,8 @@ class NodeFilterPipeline:
 def _unschedulable_reason(load: NodeLoad) -> str:
     if load.node.status.state != "ready":
         return load.node.status.state
+    if load.node.status.is_cut_off:
+        return "unreachable"
     if load.node.status.shutdown:
         return "shutting down"
     return {"pause": "paused", "drain": "drained"}[load.node.spec.availability]

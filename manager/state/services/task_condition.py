@@ -93,7 +93,8 @@ def find_task_reason(view: StoreView, service: Service, task: Task) -> str:
 
 
 def find_previous_task(view: StoreView, task: Task) -> Task | None:
-    previous = (other for other in view.find(Task, "slot", slot_key(task)) if not should_task_run(other))
+    others = view.find(Task, "slot", slot_key(task))
+    previous = (other for other in others if not should_task_run(other) or other.id == task.replaces)
     return max(previous, key=lambda other: other.created_at, default=None)
 
 

@@ -6,10 +6,11 @@ forbid.
 
 from __future__ import annotations
 
-from common.model import Service, Task
+from common.model import Service, Task, Version
 from common.model.service_policy import START_FIRST, STOP_FIRST, UpdatePolicy
 from manager.state.services.policy import UpdateOrder, choose_update_order, resolve_policy
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.canary import is_update_paused
+from manager.state.tasks.slots import choose_task_version, should_task_run
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
 
@@ -20,6 +21,13 @@ def starts_replacement_first(view: StoreView, service: Service, task: Task, *, r
     policies = resolve_policy(service.spec)
     policy = policies.rollback if rollback else policies.update
     return policy.order == START_FIRST and not _has_unshared_volume(view, service, task, policy)
+
+
+def overlapping_version(service: Service, task: Task) -> Version:
+    """Return the version of a successor that starts while `task` may still run."""
+    if is_update_paused(service) and not service.canary_state:
+        return task.spec_version  # the current one has failed
+    return choose_task_version(service, (task,), task)
 
 
 def _has_unshared_volume(view: StoreView, service: Service, task: Task, policy: UpdatePolicy) -> bool:

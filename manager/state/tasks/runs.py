@@ -21,6 +21,7 @@ from manager.state.tasks.slots import (
     is_job,
     is_on_lost_node,
     is_slot_finished,
+    must_not_restart_elsewhere,
     runs_at_most_once,
     should_task_run,
     total_completions,
@@ -156,7 +157,7 @@ def evaluate_job_run(view: StoreView, service: Service, run: JobRun) -> JobRun:
     finished = [
         tasks
         for tasks in slots
-        if is_job_slot_done(service, tasks) or (total is None and _was_evicted(view, tasks[-1]))
+        if is_job_slot_done(service, tasks) or (total is None and _was_evicted(view, service, tasks[-1]))
     ]
     if len(finished) < (max(len(slots), 1) if total is None else total):
         return run
@@ -170,7 +171,9 @@ def evaluate_job_run(view: StoreView, service: Service, run: JobRun) -> JobRun:
     return replace(run, state=FAILED, ended_at=ended_at, exit_code=container.exit_code if container else 0, err=err)
 
 
-def _was_evicted(view: StoreView, task: Task) -> bool:
+def _was_evicted(view: StoreView, service: Service, task: Task) -> bool:
+    if must_not_restart_elsewhere(service, task):
+        return False  # it waits for its node
     return is_on_lost_node(view, task) or not (should_task_run(task) or can_keep_tasks(view.get(Node, task.node_id)))
 
 

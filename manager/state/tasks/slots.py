@@ -15,6 +15,7 @@ from common.compose.runtime_policy import runtime_policy
 from common.model import SECOND, Node, Service, ServiceMode, Task, TaskState, TaskStatus, Version
 from common.model.service import JobRun, TaskRestartPolicy
 from common.model.stop_reason import StopReason
+from common.one_off import ONE_OFF_LABEL
 from common.reasons import UNHEALTHY_REASONS, Reason
 from manager.state.tasks.stop_reasons import reason_for_ended_task
 from manager.store.base import Change, DeleteObject, ObjectChange, PutObject, StoreView
@@ -139,8 +140,13 @@ def is_on_lost_node(view: StoreView, task: Task) -> bool:
 
 
 def is_waiting_for_node(task: Task) -> bool:
-    """Return whether a replicated task stays on a node that is down. Its status is stale, so it is reported as pending."""
+    """Return whether the task stays on a silent node. Its status is stale, so it is reported as pending."""
     return bool(task.node_wait_reason) and should_task_run(task) and not task.status.state.terminal
+
+
+def is_handing_over(task: Task) -> bool:
+    """Return whether the task stays on a silent node, while a successor fills its slot."""
+    return task.awaits_successor and is_waiting_for_node(task)
 
 
 def reported_task_status(task: Task) -> TaskStatus:
@@ -151,20 +157,6 @@ def reported_task_status(task: Task) -> TaskStatus:
 
 def can_keep_tasks(node: Node | None) -> bool:
     return node is not None and node.status.state != "down" and node.spec.availability != "drain"
-
-
-def task_waits_for_down_node(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether a global task stays assigned to a node that is down, since no other node could replace it.
-
-    This does not apply to an outdated task, which would block an update, or if the restart policy is "none".
-    """
-    node = view.get(Node, task.node_id)
-    if node is None or node.status.state != "down" or node.spec.availability == "drain":
-        return False
-    if service_mode_name(service) != "global" or restart_policy(service).condition == "none":
-        return False
-    updating = service.update_status is not None and service.update_status.completed_at is None
-    return task.spec_version == stable_spec_version(service) and (not updating or service.canary_state is not None)
 
 
 def accepts_tasks(node: Node) -> bool:
@@ -268,8 +260,9 @@ def restart_policy(service: Service) -> TaskRestartPolicy:
 
 
 def runs_at_most_once(service: Service) -> bool:
-    """Return whether the service is a scheduled job whose runs are not retried, even after a drain or the loss of a node."""
-    return service.spec.schedule is not None and restart_policy(service).condition == "none"
+    """Return whether the service is a scheduled or one-off job whose runs are not retried, even after a drain or the loss of a node."""
+    is_run = service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels
+    return is_run and restart_policy(service).condition == "none"
 
 
 def must_not_restart_elsewhere(service: Service, task: Task) -> bool:
@@ -300,7 +293,7 @@ def may_restart(service: Service, task: Task) -> bool:
         return False
     if task.status.reason == Reason.STOPPED_BY_USER:
         return False
-    if task.waited_for_node:
+    if task.waited_for_node and not runs_at_most_once(service):
         return True  # it was lost with its node, which does not count as an exit
     policy = restart_policy(service)
     if policy.condition == "none":

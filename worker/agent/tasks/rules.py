@@ -516,6 +516,7 @@ def build_task_status(tracked: TrackedTask, state: TaskState, message: str, now:
         volume_paths=observed.volume_paths if _retains_data(tracked.task) else None,
         restore_error=observed.restore_error or tracked.status.restore_error,
         stateless=observed.stateless and _may_start_first_by_default(tracked.task),
+        has_writable_mount=not observed.stateless,
         healthy=tracked.health in ("", "healthy"),
         up_since=up_since,
     ).with_reason(reason)

@@ -70,14 +70,14 @@ class PeerLosses:
     def find_suspects(self, now: float) -> set[TaskAddress]:
         """Return the tasks that are lost if they do not respond to a probe.
 
-        A task that waits for its node is one only after a long outage, and only if its clients have another task to go to.
+        A task that may still return is one only if its clients have another task to go to, and it is being replaced or the outage is long.
         """
         suspects = set()
         waiting = set()
         for id, peer in self._pending_peers().items():
             if peer.is_abandoned:
                 suspects.add(_task_address(peer))
-            elif self._is_long_outage(id, now):
+            elif peer.is_being_replaced or self._is_long_outage(id, now):
                 waiting.add(_task_address(peer))
         if waiting:
             suspects |= waiting & self._backend_addresses(of_available_services=True)

@@ -56,6 +56,15 @@ def test_clients_of_a_waiting_task_move_to_another_after_a_long_outage() -> None
     assert losses.take_lost((), 60) == [LostAddress(*TASK)]
 
 
+def test_clients_of_a_task_that_is_being_replaced_move_to_another_immediately() -> None:
+    replaced = replace(WAITING, is_being_replaced=True)
+    assert follow(replaced).find_suspects(0) == set()
+
+    losses = follow(replaced, Backend(task_id="t2", address="10.0.0.6"))
+    assert losses.find_suspects(0) == {TASK}
+    assert losses.take_lost({TASK}, 0) == [LostAddress(*TASK, balanced_only=True)]
+
+
 def test_task_that_returns_during_the_probe_is_not_lost() -> None:
     losses = follow(ABANDONED)
     losses.update(assignments(UP), 1)

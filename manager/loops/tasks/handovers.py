@@ -1,0 +1,89 @@
+"""Ends the handover from a task on a silent node, the *original*, to its successor. Only one of them stays:
+
+1. While the node is down, the successor stays once it is ready.
+2. While the manager may be the one cut off, both keep running.
+3. If the node returns first, the original stays, unless it is unhealthy. The successor is withdrawn.
+
+A node that returns from a power failure needs a moment to report its dead tasks. A stateless successor that has started therefore
+keeps running for STATUS_REPORT_PERIOD. Any other is withdrawn immediately, because it may write to the original's data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from common.clock import pending_deadline
+from common.model import Node, Service, Task, TaskState
+from common.model.stop_reason import StopReason
+from manager.loops.base import Requeue
+from manager.state.services.boot_order import STATUS_REPORT_PERIOD
+from manager.state.services.stateless import is_stateless
+from manager.state.tasks.runs import has_task_started
+from manager.state.tasks.slots import is_job, remove_task, should_task_run, shut_down_task
+from manager.store.base import Change, PutObject, StoreView
+from manager.store.indices import slot_key
+
+
+def has_successor_taken_over(view: StoreView, original: Task, node: Node) -> bool:
+    """Return whether the original, whose node is silent, is no longer needed."""
+    if node.status.is_cut_off:
+        return False
+    return any(_is_ready(successor, original) for successor in _list_successors(view, original))
+
+
+def settle_handover(view: StoreView, service: Service, original: Task, key: str) -> Iterator[Change | Requeue]:
+    """Yield the changes for an original whose node has returned. `key` is requeued while its status may be outdated."""
+    successors = _list_successors(view, original)
+    live = [task for task in successors if should_task_run(task)]
+    report_deadline = pending_deadline(original.updated_at, STATUS_REPORT_PERIOD, view.now)
+    if report_deadline and is_stateless(view, service, original) and any(map(has_task_started, live)):
+        yield Requeue(key, report_deadline)
+        return
+
+    if any(_supersedes(successor, original) for successor in live):
+        yield shut_down_task(original, StopReason.NODE_DOWN)
+        return
+    yield PutObject(replace(original, awaits_successor=False))
+    yield from withdraw_successors(view, original)
+
+
+def withdraw_successors(view: StoreView, original: Task) -> Iterator[Change]:
+    """Remove the successors, including those that have failed, so that the original is its slot's newest task again."""
+    for successor in _list_successors(view, original):
+        yield remove_task(successor, StopReason.NODE_RETURNED)
+
+
+def has_completed_job(service: Service, original: Task) -> bool:
+    """Return whether the original has done its work while its node was silent, so that a successor would repeat it."""
+    return is_job(service) and original.status.state is TaskState.COMPLETE
+
+
+def _list_successors(view: StoreView, original: Task) -> list[Task]:
+    tasks = view.find(Task, "slot", slot_key(original))
+    return [task for task in tasks if task.replaces == original.id and task.desired_state is not TaskState.REMOVE]
+
+
+def _is_ready(successor: Task, original: Task) -> bool:
+    """A failing health check that the original had too is no reason to wait."""
+    if not should_task_run(successor):
+        return False
+    if successor.status.state is TaskState.COMPLETE:
+        return successor.desired_state is TaskState.COMPLETE  # a job
+    if successor.status.state is not TaskState.RUNNING:
+        return False
+    return successor.status.healthy or _is_unhealthy(original)
+
+
+def _supersedes(successor: Task, original: Task) -> bool:
+    """Return whether the successor is the better task, although the original's node has returned."""
+    if _is_unhealthy(original) or successor.spec_version != original.spec_version:
+        return True
+    if successor.desired_state is TaskState.COMPLETE and successor.status.state is TaskState.COMPLETE:
+        return True
+    return original.status.state is not TaskState.RUNNING and _is_ready(successor, original)
+
+
+def _is_unhealthy(task: Task) -> bool:
+    return task.status.state is TaskState.RUNNING and not task.status.healthy

@@ -1,0 +1,190 @@
+"""Decides what happens to a live task whose node is silent or removed. This module changes nothing.
+
+A silent node may only be unreachable. Starting another task is cheap, but stopping this one needs a reason. The first rule that
+matches applies:
+
+1. While the manager may be the one cut off, it leaves everything alone but stateless tasks that can run elsewhere. It leaves
+   those alone too if it has lost its own address.
+2. A run that must not be repeated waits for RUN_WAIT.
+3. A task stops if a user has drained or removed its node.
+4. A global service's task waits, unless it would block an update.
+5. A task that can run nowhere else waits, likewise. A failover stops it in the commit that promotes a replica.
+6. A task of the current version gets a successor, and keeps running meanwhile. manager/loops/tasks/handovers.py decides which stays.
+7. Any other task stops, and is replaced.
+
+manager/loops/tasks/node_waits.py records the waits, and the restart loop creates the successors.
+"""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from enum import Enum, auto
+from typing import NamedTuple
+
+from common.model import Node, Service, Task, TaskState
+from manager.loops.tasks.restart_backoff import is_task_start_held
+from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
+from manager.scheduling.scheduler.pins import find_node_affinity
+from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
+from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.lookup import node_name
+from manager.state.services.policy import service_policy
+from manager.state.services.stateless import is_presumed_lost
+from manager.state.services.update_order import overlapping_version, starts_replacement_first
+from manager.state.tasks.slots import (
+    desired_replicas,
+    is_job,
+    must_not_restart_elsewhere,
+    restart_policy,
+    service_mode_name,
+    should_task_run,
+    stable_spec_version,
+)
+from manager.state.volumes.slot_pins import has_task_started, is_pinnable
+from manager.state.volumes.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
+from manager.store.base import StoreView
+from manager.store.indices import slot_key
+
+RUN_WAIT = timedelta(minutes=5)  # from when the node was marked as down
+
+
+class Action(Enum):
+    IGNORE = auto()  # the task keeps its last reported state
+    WAIT = auto()  # it is reported as pending until its node returns
+    HAND_OVER = auto()  # likewise, and a successor starts
+    STOP = auto()
+
+
+class SilenceDecision(NamedTuple):
+    action: Action
+    reason: str = ""  # why the task stays, for its status
+
+
+_IGNORE = SilenceDecision(Action.IGNORE)
+_STOP = SilenceDecision(Action.STOP)
+
+
+def decide_on_silence(view: StoreView, service: Service, task: Task) -> SilenceDecision:
+    """Decide for a task that is assigned to a silent or removed node, should run, and has not ended."""
+    node = view.get(Node, task.node_id)
+    if node is None:
+        return _STOP
+    if node.status.is_cut_off and not _is_replaced_despite_cut_off(view, service, task, node):
+        return _IGNORE
+
+    if must_not_restart_elsewhere(service, task) and view.now < node.updated_at + RUN_WAIT:
+        minutes = RUN_WAIT.total_seconds() / 60
+        reason = f"the run is not retried, so it waits {minutes:.0f} minutes for {describe_nodes(view, (node.id,))}"
+        return SilenceDecision(Action.WAIT, reason)
+    if node.spec.availability == "drain":
+        return _STOP
+    if service_mode_name(service) == "global":
+        return _decide_for_global_task(service, task, node)
+
+    # Once a successor has started, the slot's pin describes that one.
+    if not task.awaits_successor:
+        if _can_wait(service, task) and (tie := _describe_tie(view, service, task, node)):
+            return SilenceDecision(Action.WAIT, tie)
+        if _is_bound_to_data(view, service, task):
+            return _STOP
+    if _is_worth_keeping(view, service, task, node):
+        reason = f"node {node_name(node)} does not respond, so a successor takes over unless the node returns"
+        return SilenceDecision(Action.HAND_OVER, reason)
+    return _STOP
+
+
+def _is_replaced_despite_cut_off(view: StoreView, service: Service, task: Task, node: Node) -> bool:
+    if task.awaits_successor:
+        return True
+    if not task.slot or not is_presumed_lost(view, service, task):
+        return False
+    return not _is_bound_to_data(view, service, task) and not _describe_tie(view, service, task, node)
+
+
+def _decide_for_global_task(service: Service, task: Task, node: Node) -> SilenceDecision:
+    """Without a restart policy, only a recorded wait brings the task back if it does not survive (`Task.waited_for_node`)."""
+    is_blocking = _is_updating(service) and service.canary_state is None
+    if is_blocking or task.spec_version != stable_spec_version(service):
+        return _STOP
+    if restart_policy(service).condition == "none":
+        return SilenceDecision(Action.WAIT, f"node {node_name(node)} is down")
+    return _IGNORE
+
+
+def _describe_tie(view: StoreView, service: Service, task: Task, node: Node) -> str:
+    """Return why only this node can run the task, or ""."""
+    template = service.spec.task_template
+    names = pinned_volume_names(view, service, task, template)
+    locations = {name: ids for name in names if (ids := nodes_with_volume(view, name, service.id))}
+    if any(ids != {node.id} for ids in locations.values()):
+        return ""
+
+    if pin := find_node_affinity(view, service, task.slot, template, follows_volumes=bool(locations)).required:
+        return pin.reason if pin.node_id == node.id else ""
+    if locations:
+        return explain_volume_pinning(view, min(locations), (node.id,))
+    if is_pinnable(service.spec) and not _has_other_eligible_node(view, service, node):
+        return f"its placement allows only {describe_nodes(view, (node.id,))}"
+    return explain_stranded_slot(view, service, task.slot)
+
+
+def _is_bound_to_data(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether a volume or a pin decides the slot's node. The task could then not stay once that is another one."""
+    template = service.spec.task_template
+    if pinned_volume_names(view, service, task, template):
+        return True
+    return find_node_affinity(view, service, task.slot, template).required is not None
+
+
+def _can_wait(service: Service, task: Task) -> bool:
+    """Return whether the task can stay for as long as its node is down. An update would take its last state for current."""
+    mode = service_mode_name(service)
+    if mode == "replicated-job":
+        blocks_next_runs = service.spec.schedule is not None and must_not_restart_elsewhere(service, task)
+        return has_task_started(task) and not blocks_next_runs
+    if mode != "replicated":
+        return False
+
+    if _is_updating(service) and not _is_starting_in_update(service, task):
+        return False
+    return has_task_started(task) and task.spec_version == service.spec_version
+
+
+def _is_updating(service: Service) -> bool:
+    return service.update_status is not None and service.update_status.completed_at is None
+
+
+def _is_starting_in_update(service: Service, task: Task) -> bool:
+    """Return whether an update has nothing to do but wait for this task, which may be migrating data."""
+    if not service_policy(service).tracks_stable_version or service.canary_state:
+        return False
+    return task.settled_at is None and desired_replicas(service.spec.mode) == 1
+
+
+def _has_other_eligible_node(view: StoreView, service: Service, own: Node) -> bool:
+    template = service.spec.task_template
+    external = ExternalVolumeFilter(external_volumes(template))
+    others = (node for node in view.all(Node) if node.id != own.id)
+    return any(node_satisfies_placement(node, template) and external.accepts_node(NodeLoad(node)) for node in others)
+
+
+def _is_worth_keeping(view: StoreView, service: Service, task: Task, node: Node) -> bool:
+    """Return whether the task may be running, and nothing but its successor would replace it."""
+    if not task.slot or is_task_start_held(task) or must_not_restart_elsewhere(service, task):
+        return False
+    if node.status.shutdown:
+        return False  # the node has announced that it stops its tasks
+    if not is_job(service) and overlapping_version(service, task) != task.spec_version:
+        return False
+
+    others = (other for other in view.find(Task, "slot", slot_key(task)) if other.id != task.id)
+    return all(_may_overlap(view, service, task, other) for other in others if should_task_run(other))
+
+
+def _may_overlap(view: StoreView, service: Service, task: Task, other: Task) -> bool:
+    """Return whether `other` is the task's successor, or the replacement of a start-first update."""
+    if other.created_at < task.created_at:
+        return False
+    if other.spec_version == task.spec_version:
+        return other.replaces == task.id
+    return task.status.state is TaskState.RUNNING and starts_replacement_first(view, service, task)

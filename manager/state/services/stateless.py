@@ -1,0 +1,28 @@
+"""Recognizes stateless tasks. A second one does no harm, so even a manager that may be cut off replaces them."""
+
+from __future__ import annotations
+
+from common.model import Node, Service, Task
+from manager.state.tasks.slots import is_job
+from manager.state.tasks.specs import task_spec
+from manager.store.base import StoreView
+
+
+def is_stateless(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the task is no job's, and writes to no mount but tmpfs. Only its node knows the volumes that the image declares."""
+    if is_job(service) or task.status.has_writable_mount:
+        return False
+    if task.status.stateless:
+        return True
+
+    template = task_spec(view, task) or service.spec.task_template
+    container = template.container_spec
+    if container is None or container.volumes_from:
+        return False
+    return all(mount.read_only or mount.type == "tmpfs" for mount in container.mounts)
+
+
+def is_presumed_lost(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the task is stateless and its node may have failed, so that another task need not wait for it to stop."""
+    node = view.get(Node, task.node_id)
+    return node is not None and node.status.may_have_failed and is_stateless(view, service, task)
