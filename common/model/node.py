@@ -233,6 +233,10 @@ class NodeStatus(Spec, frozen=True, kw_only=True):
         return self.state == "down" or self.is_cut_off
 
     @property
+    def is_reachable(self) -> bool:
+        return self.state == "ready" and not self.is_cut_off
+
+    @property
     def may_have_failed(self) -> bool:
         """Return whether the node is silent, and the manager does not know that its own network is the cause."""
         return self.is_silent and self.message != ADDRESS_LOST_MESSAGE

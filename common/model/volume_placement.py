@@ -104,6 +104,19 @@ class FailoverWait(Spec, frozen=True, kw_only=True):
     promising_node: str = ""
 
 
+class FailoverRequest(Spec, frozen=True, kw_only=True):
+    """Records that a user has ended the wait for a primary that is cut off, so that the volume is treated as if it were down.
+
+    - `node_id`: the node that the user chose, or "" if the user named only another volume of the group.
+    - `empty`: that node has no data.
+    - `due_at`: when the failover is expected. It is only shown to users, because no decision relies on the wall clock.
+    """
+
+    node_id: str = ""
+    empty: bool = False
+    due_at: datetime = EPOCH
+
+
 class DivergedReplica(Spec, frozen=True, kw_only=True):
     """Describes a replica that was set aside because it has writes that the primary lacks (worker/volumes/history.py).
 
@@ -213,6 +226,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `retired`: that move has ended, and the placement remains only until the other nodes have dropped their copies.
     - `timeout_change`: set until the primary has accepted a shorter `failover_after`.
     - `failover_wait`: set while the primary is unreachable and the volume has not failed over. Nodes do not receive it.
+    - `failover_request`: set until the volume fails over or the primary returns. Nodes do not receive it.
     - `addresses`: the peer host:port of these nodes. It is set only in assignments, never in the store.
     - `tracks_lineage`: the manager adopts the lineages and epochs that nodes report. It is also set only in assignments.
     """
@@ -248,6 +262,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     tracks_lineage: bool = False
     timeout_change: TimeoutChange | None = None
     failover_wait: FailoverWait | None = None
+    failover_request: FailoverRequest | None = None
 
     @property
     def failover_timeout(self) -> int:

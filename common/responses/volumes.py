@@ -5,6 +5,12 @@ from typing import TypedDict
 from common.responses import Timestamp
 
 
+class PendingChoiceJson(TypedDict):
+    """Describes the response of POST /cluster/volumes/{name}/choose if the choice takes effect later."""
+
+    Messages: list[str]
+
+
 class VolumeNodeJson(TypedDict):
     Name: str
     State: str

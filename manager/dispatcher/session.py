@@ -326,14 +326,14 @@ class WorkerSession:
     def _acked_timestamp(self) -> float:
         """Return the latest heartbeat timestamp that the leader has acknowledged, or 0.
 
-        The acknowledgment is withheld until the node is ready and has been sent the current volume placements. The node thus learns of
-        any failover before it renews its lease.
+        The acknowledgment is withheld until the node is marked as reachable and has been sent the current volume placements. The node
+        thus learns of any failover before it renews its lease.
         """
         view, heartbeat = self._context.store.view(), self._heartbeat
         if not self._sequence or not heartbeat.acked_at or view.revision < heartbeat.revision:
             return 0.0
         node = view.get(Node, self.node_id)
-        ready = node is not None and node.status.state == "ready"
+        ready = node is not None and node.status.is_reachable
         return heartbeat.acked_at if ready and self._assignments.has_current_placements(view) else 0.0
 
     async def _send_membership(self) -> None:

@@ -35,6 +35,7 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         path_services=[],
         writer_images=[],
         failover_wait=None,
+        failover_request=None,
         backed_up_at=EPOCH,
         losses=[VolumeLoss(epoch=loss.epoch) for loss in placement.losses],
         version=Version(),

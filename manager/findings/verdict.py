@@ -11,10 +11,12 @@ from typing import NamedTuple
 
 from common.model import Secret, Service, WebRoute
 from common.protocol.checkup import ERROR, WARNING
+from common.reasons import Reason
 from common.web.idn import display_hostname
 from common.web.service_routes import explicit_web_routes, is_private_hostname, route_hostnames, terminates_tls
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings import route_problems
+from manager.findings.cut_off import suggest_failover
 from manager.findings.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
 from manager.state.services.health import HEALTHY, ServiceHealth, assess_health
 from manager.state.status.problems import (
@@ -65,6 +67,8 @@ class ServiceAssessor:
         health = assess_health(self._view, service)
         restarts = find_recent_restarts(self._view, service)
         task_problem = find_task_problem(service, health)
+        if task_problem and health.cause == Reason.NODE_DOWN:
+            task_problem = task_problem._replace(remedy=suggest_failover(self._view, service) or task_problem.remedy)
         if task_problem is None or task_problem.level != ERROR:
             task_problem = find_crash_loop_problem(service, health, restarts) or task_problem
 

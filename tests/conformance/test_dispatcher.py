@@ -29,13 +29,14 @@ from common.model import (
     VolumePlacementSpec,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from common.model.node import DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
+from common.model.node import CUT_OFF_MESSAGE, DispatcherConfig, EngineDescription, ManagerStatus, RootCA, TLSInfo
 from common.protocol import wire
 from manager.auth.ca.authorizer import PEER_KEY
 from manager.dispatcher.debounce import MIN_ROUND_INTERVAL
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.store.base import DeleteObject, PutObject
 from manager.store.memory_log import InMemoryConsensusLog
+from manager.store.retry import update_object
 from manager.store.store import StateStore, open_store
 from tests.harness.serving import background_tasks, serving
 from tests.harness.wait import eventually
@@ -449,3 +450,34 @@ async def test_heartbeat_time_is_acknowledged_only_after_quorum_confirmation(har
             await asyncio.sleep(0.05)
         assert 5.0 <= responses[-1].at < 5.0 + len(responses)
         assert len(responses) > 1, "a quorum must confirm the heartbeat first"
+
+
+async def test_heartbeat_time_is_not_acknowledged_while_the_node_is_marked_as_cut_off(
+    harness: DispatcherHarness,
+) -> None:
+    placement = VolumePlacement(id="v", spec=VolumePlacementSpec(name="data"), primary="n1", replicas=["n2"])
+    await harness.store.commit([PutObject(placement)])
+    async with harness.connect_worker() as peer:
+        await peer.handshake("n1")
+
+        async def exchange_heartbeats() -> float:
+            await peer.send(wire.Heartbeat(at=5.0))
+            while not isinstance(response := await peer.receive(), wire.Heartbeat):
+                pass
+            return response.at
+
+        acknowledged = 0.0
+        while not acknowledged:
+            acknowledged = await exchange_heartbeats()
+            await asyncio.sleep(0.05)
+
+        is_still_marked = False
+        while not is_still_marked:  # the failure detector can remove the mark during an exchange
+            await update_object(harness.store, Node, "n1", mark_as_cut_off)
+            acknowledged = await exchange_heartbeats()
+            is_still_marked = harness.store.view().get(Node, "n1").status.is_cut_off
+        assert not acknowledged
+
+
+def mark_as_cut_off(node: Node) -> Node:
+    return replace(node, status=replace(node.status, message=CUT_OFF_MESSAGE))

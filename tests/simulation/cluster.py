@@ -26,7 +26,7 @@ from common.model import (
     Version,
 )
 from common.model.feature_gates import SUPPORTED_FEATURES
-from common.model.node import NodeResources
+from common.model.node import CUT_OFF_MESSAGE, NodeResources
 from common.model.shared import Platform
 from common.settings import DaemonSettings
 from manager.loops.all import create_control_loops
@@ -164,7 +164,7 @@ class Simulation:
         """Advance the task by one state as its worker would, and return whether it changed."""
         current = self.view.get(Task, task.id)
         node = self.view.get(Node, task.node_id)
-        if current is None or node is None or node.status.state != "ready":
+        if current is None or node is None or not node.status.is_reachable:
             return False
         transition = next_transition(current, self.behavior)
         if transition is None or not transition.is_due(self.now):
@@ -202,14 +202,21 @@ class Simulation:
     def set_node(self, id: str, *, state: str | None = None, availability: str | None = None) -> None:
         node = self.view.get(Node, id)
         assert node is not None
-        status = replace(node.status, state=state or node.status.state)
-        if status.state == "ready":
+        status = replace(node.status, state=state, message="") if state else node.status
+        if status.is_reachable:
             if self._lost.pop(id, None):
                 self.reconnected_at[id] = self.now
         else:
             self._lost.setdefault(id, self.now)
         spec = replace(node.spec, availability=availability or node.spec.availability)
         self.commit(PutObject(replace(node, status=status, spec=spec)))
+
+    def cut_off_node(self, id: str) -> None:
+        """Mark a silent node as an only manager does while it may be the one cut off."""
+        node = self.view.get(Node, id)
+        assert node is not None
+        self._lost.setdefault(id, self.now)
+        self.commit(PutObject(replace(node, status=replace(node.status, message=CUT_OFF_MESSAGE))))
 
     def create(self, id: str, spec: ServiceSpec) -> None:
         self.commit(PutObject(Service(id=id, spec=spec, spec_version=Version(index=1))))

@@ -115,7 +115,7 @@ class CommittedState:
         return self.placements["data"]
 
     def is_ready(self, node_id: str) -> bool:
-        return self.nodes[node_id].status.state == "ready"
+        return self.nodes[node_id].status.is_reachable
 
 
 class NodeReport(NamedTuple):

@@ -33,7 +33,7 @@ from manager.api.base import Endpoints
 from manager.api.services.services import MAX_INLINE_SERVICES
 from manager.api.web.web import service_urls
 from manager.dispatcher.request_counts import count_requests
-from manager.findings.cut_off import cut_off_notices
+from manager.findings.cut_off import cut_off_notices, pending_choice_notices
 from manager.findings.disks import low_disk_notices
 from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
@@ -139,6 +139,7 @@ class StatusApi(Endpoints):
         placements = _volume_placements(view, services)
         shows_cluster = not stack_name and caller.current_caller().role != caller.DEPLOY
         notices = [notice for service in services for notice in service_notices(view, service)]
+        notices += pending_choice_notices(view, placements)
         if shows_cluster:
             findings = finder.check_all()
         else:

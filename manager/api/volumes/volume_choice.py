@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from aiohttp import web
 
 from common.api import http
 from common.errors import Conflict, NotFound
-from common.model import EPOCH, Node, Task, TaskState, VolumePlacement, VolumeState
+from common.model import Node, Task, TaskState, VolumePlacement, VolumeState
 from common.model.base import EngineSpec
-from common.model.volume_copy import DELETED, VOLUME, select_primary_copy
+from common.model.volume_copy import DELETED, VOLUME
+from common.model.volume_placement import FAILOVER_NEVER
+from common.responses.volumes import PendingChoiceJson
 from manager.api.base import Endpoints
+from manager.api.volumes.failover_requests import (
+    cancel_group_requests,
+    describe_group_request,
+    end_group_wait,
+    request_failover,
+)
 from manager.api.volumes.volumes import PATH
 from manager.state.lookup import node_name, require_object, service_name
+from manager.state.volumes.chosen_data import switch_to_chosen_data
 from manager.state.volumes.volume_lineage import choose_volume_data, copies_on_node, find_reported_copies
-from manager.state.volumes.volume_losses import record_volume_loss
 from manager.state.volumes.volumes import (
     assign_volume_primary,
     describe_nodes,
@@ -41,26 +49,61 @@ class VolumeChoiceApi(Endpoints):
 
     async def choose(self, request: web.Request) -> web.Response:
         body, name = await http.read_json(request, ChooseVolumeRequest), request.match_info["name"]
-        return await self._commit_and_respond(lambda view: (choose_volume(view, name, body), None))
+
+        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
+            changes = choose_volume(view, name, body, self._context.dispatcher.heartbeat_age)
+            return changes, _describe_pending_choice(view, name, changes)
+
+        if messages := await self._context.transact(build):
+            pending: PendingChoiceJson = {"Messages": messages}
+            return http.json_response(pending, 202)
+        return http.empty_response()
 
 
-def choose_volume(view: StoreView, name: str, request: ChooseVolumeRequest) -> Sequence[Change]:
+def choose_volume(
+    view: StoreView, name: str, request: ChooseVolumeRequest, heartbeat_age: Callable[[str], float] = lambda _: 0.0
+) -> list[PutObject]:
     """Return the changes that make a node the volume's primary without copying any data. Raises NotFound, Conflict."""
     node, placement = require_object(view, Node, request.node), find_volume_placement(view, name)
     if placement is None and not find_reported_copies(view, name):
         raise NotFound(f"no such volume: {name}", ("volume", name))
     _check_node_data(view, name, node, request.empty)
-    if placement is not None and is_primary_available(view, placement) and not find_volume_conflict(view, name):
-        if placement.primary == node.id:
-            return []
-        _check_can_leave_primary(view, placement, node)
+
     if placement is None:
         placement = assign_volume_primary(view, name, node.id)
         assert placement is not None
-    elif _abandons_data(placement, node):
-        taken_at = placement.states.get(node.id, VolumeState()).taken_at if not request.empty else EPOCH
-        placement = record_volume_loss(view, placement, f"a user chose node {node_name(node)}", taken_at)
-    return [PutObject(choose_volume_data(view, placement, node.id))]
+        return [PutObject(choose_volume_data(view, placement, node.id))]
+
+    primary = view.get(Node, placement.primary)
+    if primary is not None and primary.status.is_cut_off:
+        group = _choose_during_wait(view, placement, node, empty=request.empty, silence=heartbeat_age(primary.id))
+        return [*map(PutObject, group)]
+
+    if is_primary_available(view, placement) and not find_volume_conflict(view, name):
+        if placement.primary == node.id:
+            return []
+        _check_can_leave_primary(view, placement, node)
+    return [PutObject(switch_to_chosen_data(view, placement, node, empty=request.empty))]
+
+
+def _choose_during_wait(
+    view: StoreView, placement: VolumePlacement, node: Node, *, empty: bool, silence: float
+) -> list[VolumePlacement]:
+    """Return the changed volumes of the group, whose primary is cut off. Raises Conflict."""
+    if node.id == placement.primary:
+        return cancel_group_requests(view, placement)
+    if node.status.is_silent:
+        raise Conflict(f"node {node_name(node)} does not respond: start it, or choose another node", ("node", node.id))
+    awaits_no_timeout = placement.failover_timeout >= FAILOVER_NEVER or placement.released or placement.owner
+    if awaits_no_timeout:
+        return [switch_to_chosen_data(view, placement, node, empty=empty), *end_group_wait(view, placement, node)]
+    return request_failover(view, placement, node, empty=empty, silence=silence)
+
+
+def _describe_pending_choice(view: StoreView, name: str, changes: Sequence[PutObject]) -> list[str]:
+    group = [change.object for change in changes if isinstance(change.object, VolumePlacement)]
+    is_pending = any(member.spec.name == name and member.failover_request for member in group)
+    return describe_group_request(view, group) if is_pending else []
 
 
 def _check_node_data(view: StoreView, name: str, node: Node, empty: bool) -> None:
@@ -101,9 +144,3 @@ def _check_can_leave_primary(view: StoreView, placement: VolumePlacement, node: 
                 f"volume {name} is in use by service {service_name(view, task.service_id)}: stop it first",
                 ("volume", name),
             )
-
-
-def _abandons_data(placement: VolumePlacement, node: Node) -> bool:
-    """Return whether the node holds anything other than the volume that the placement refers to."""
-    copy = select_primary_copy(placement, copies_on_node(node, placement.spec.name))
-    return copy is None or copy.kind != VOLUME or copy.epoch < placement.epoch

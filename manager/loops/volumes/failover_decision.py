@@ -8,6 +8,8 @@ primary is unreachable therefore fail over together, or not at all:
 3. Each has a ready node with its newest replica, unless that node has timed out too. A volume that may start empty needs none.
 4. These nodes have been connected for MIN_CONTACT_AGE. If the leader was the one cut off, the primary reconnects in that time.
 5. None of them has promised the primary not to take over. It would delay its promotion, and the primary may still be writing.
+6. A primary that is cut off stays ready, and keeps its volumes until a user chooses another node for one of them (`FailoverRequest`).
+   The chosen node replaces rules 1 and 3 for that volume, but no other rule. The other volumes fail over with it if the rules allow that.
 
 A primary that is connected but has lost a volume is replaced immediately. manager/loops/volumes/volume_failover.py applies the decision.
 """
@@ -24,7 +26,14 @@ from manager.scheduling.scheduler.failover_ties import describe_failover_tie
 from manager.scheduling.scheduler.replicas import failover_candidates, rank_failover_nodes
 from manager.state.volumes.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
 from manager.state.volumes.volume_lineage import describe_placement_conflict, find_orphaned_replica
-from manager.state.volumes.volumes import describe_manual_failover, has_replica, is_node_ready, may_start_empty
+from manager.state.volumes.volumes import (
+    describe_manual_failover,
+    find_chosen_node,
+    has_replica,
+    is_node_reachable,
+    is_primary_ready,
+    may_start_empty,
+)
 from manager.store.base import StoreView
 
 MIN_CONTACT_AGE = 15.0  # seconds; a node that has lost its manager reconnects within 4
@@ -72,14 +81,20 @@ def decide_failover(
 ) -> FailoverDecision:
     """Decide for a group of colocated volumes. `promoted` maps volume names to new primaries that `view` does not show yet."""
     unreachable = [member for member in group if _has_unreachable_primary(view, member)]
-    decision = _replace_unreachable_primary(view, group, unreachable, ages, promoted)
+    chosen = {member.spec.name: node.id for member in unreachable if (node := find_chosen_node(view, member))}
+    others = [member for member in unreachable if member.spec.name not in chosen]
+    decision = _replace_unreachable_primary(view, group, others, ages, {**promoted, **chosen})
+    if chosen:
+        decision = _add_chosen_nodes(decision, unreachable, chosen, ages)
 
     successors = dict(decision.successors)
     delays = [decision.recheck_after]
     for member in group:
+        if member.spec.name in chosen:
+            continue
         if describe_placement_conflict(view, member):
             choice = _replace_forgotten_primary(view, group, member, ages)
-        elif is_node_ready(view, member.primary):
+        elif is_primary_ready(view, member):
             choice = _replace_primary_without_data(view, member)
         else:
             continue
@@ -92,7 +107,7 @@ def decide_failover(
 
 def _has_unreachable_primary(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the volume still depends on a node that is down or removed. A moving anonymous volume counts as a pin instead."""
-    return not is_node_ready(view, placement.primary) and not placement.released and not placement.owner
+    return not is_primary_ready(view, placement) and not placement.released and not placement.owner
 
 
 def _is_silent(view: StoreView, placement: VolumePlacement) -> bool:
@@ -136,6 +151,26 @@ def _replace_unreachable_primary(
     return FailoverDecision(successors, frozenset(released))
 
 
+def _add_chosen_nodes(
+    decision: FailoverDecision, unreachable: Sequence[VolumePlacement], chosen: Mapping[str, str], ages: LeaderAges
+) -> FailoverDecision:
+    """Extend the decision on the other volumes by those in `chosen`, which maps their names to the nodes that a user chose."""
+    if decision.wait and not decision.wait.blocker:
+        return decision
+
+    members = [member for member in unreachable if member.spec.name in chosen]
+    timeout = max(member.failover_timeout for member in members)
+    if promising_node := _find_promising_node(members, [_Choice(chosen[member.spec.name]) for member in members]):
+        wait = FailoverWait(timeout=timeout, promising_node=promising_node)
+        return FailoverDecision(wait=wait, recheck_after=BLOCKED_POLL_INTERVAL)
+
+    delays = [member.failover_timeout / SECOND - ages.heartbeat_age(member.primary) for member in members]
+    delays += [MIN_CONTACT_AGE - ages.contact_age(node_id) for node_id in chosen.values()]
+    if (remaining := max(delays)) > 0:
+        return FailoverDecision(wait=decision.wait or FailoverWait(timeout=timeout), recheck_after=remaining)
+    return decision._replace(successors={**decision.successors, **chosen})
+
+
 def _describe_blocker(view: StoreView, unreachable: Sequence[VolumePlacement], slowest: VolumePlacement) -> str:
     """Explain why the volumes do not fail over however long the primary is silent, or return ""."""
     if slowest.failover_timeout >= FAILOVER_NEVER:
@@ -175,7 +210,7 @@ def _choose_replacement(
         return _Choice(remaining=placement.failover_timeout / SECOND - ages.heartbeat_age(placement.primary))
 
     for candidate in failover_candidates(view, placement, ranks):
-        is_ready = is_node_ready(view, candidate.id)
+        is_ready = is_node_reachable(view, candidate.id)
         silence = ages.heartbeat_age(placement.primary)
         if not is_ready:
             silence = min(silence, ages.heartbeat_age(candidate.id))
@@ -190,10 +225,11 @@ def _timeout_for_replica(view: StoreView, placement: VolumePlacement, replica_id
     """Return the failover timeout in seconds. It is longer if the primary may be booting, with writes that the replica lacks.
 
     That is the case after a shutdown without the final sync, and after a cluster-wide outage. The signs of such an outage are
-    that the replica's node has restarted, and that this leader has never heard from the primary.
+    that the replica's node has restarted, and that this leader has never heard from the primary. A user who requests
+    the failover has decided against that wait.
     """
     timeout = placement.failover_timeout / SECOND
-    if not _is_silent(view, placement):
+    if not _is_silent(view, placement) or placement.failover_request:
         return timeout
 
     leader_age = ages.leader_age()  # read first, because both ages grow
@@ -223,5 +259,5 @@ def _replace_primary_without_data(view: StoreView, placement: VolumePlacement) -
     if state.epoch != 0 or is_reverting:
         return _Choice()
 
-    ready = (node.id for node in failover_candidates(view, placement, {}) if is_node_ready(view, node.id))
+    ready = (node.id for node in failover_candidates(view, placement, {}) if is_node_reachable(view, node.id))
     return _Choice(next(ready, ""))

@@ -13,7 +13,7 @@ from common.model import VolumePlacement
 from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges, decide_failover
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.idle_readers import find_failover_users, is_idle_reader
-from manager.state.volumes.volumes import is_node_ready, services_pinned_to_volume
+from manager.state.volumes.volumes import is_primary_ready, services_pinned_to_volume
 from manager.store.base import StoreView
 
 
@@ -21,7 +21,7 @@ def decide_group_failovers(
     view: StoreView, colocated: Sequence[VolumePlacement], ages: LeaderAges, promoted: Mapping[str, str]
 ) -> dict[str, FailoverDecision]:
     """Return the decision for each of the colocated volumes, by name."""
-    decisions = {}
+    decisions: dict[str, FailoverDecision] = {}
     primaries = dict(promoted)
     for group, names in _find_failover_groups(view, colocated):
         decision = decide_failover(view, group, ages, primaries)
@@ -35,7 +35,7 @@ def _find_failover_groups(
 ) -> list[tuple[Sequence[VolumePlacement], list[str]]]:
     """Return each group with the names of the volumes that it decides. A group precedes those that contain it."""
     by_name = {member.spec.name: member for member in colocated}
-    are_primaries_ready = all(is_node_ready(view, member.primary) for member in colocated)
+    are_primaries_ready = all(is_primary_ready(view, member) for member in colocated)
     if are_primaries_ready or not any(_has_idle_reader(view, name) for name in by_name):
         return [(colocated, [*by_name])]
 

@@ -43,8 +43,9 @@ from manager.scheduling.scheduler.replicas import (
 )
 from manager.state.lookup import node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
-from manager.state.tasks.slots import should_task_run, shut_down_task
+from manager.state.tasks.slots import is_task_stopped, should_task_run, shut_down_task
 from manager.state.tasks.specs import task_spec
+from manager.state.volumes.chosen_data import switch_to_chosen_data
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.data_images import find_writer_images, merge_writer_images
 from manager.state.volumes.final_syncs import has_final_sync
@@ -62,10 +63,13 @@ from manager.state.volumes.volumes import (
     NO_ELIGIBLE_NODE,
     assign_volume_primary,
     desired_placement_spec,
+    find_chosen_node,
     find_volume_placement,
     has_replica,
+    is_node_reachable,
     is_node_ready,
     is_primary_available,
+    is_primary_ready,
     may_start_empty,
     mounted_volume_names,
     nodes_with_volume,
@@ -194,7 +198,10 @@ def _refresh_placement(view: StoreView, placement: VolumePlacement) -> VolumePla
     images = merge_writer_images(placement.writer_images, find_writer_images(view, placement.spec.name))
     spec = _next_spec(view, placement)
     change = _next_timeout_change(view, placement, spec.failover_after)
-    return replace(placement, spec=spec, timeout_change=change, states=states, writer_images=images)
+    request = None if is_node_reachable(view, placement.primary) else placement.failover_request
+    return replace(
+        placement, spec=spec, timeout_change=change, states=states, writer_images=images, failover_request=request
+    )
 
 
 def _next_spec(view: StoreView, placement: VolumePlacement) -> VolumePlacementSpec:
@@ -222,12 +229,23 @@ def _next_timeout_change(view: StoreView, placement: VolumePlacement, failover_a
 def _apply_decision(view: StoreView, placement: VolumePlacement, decision: FailoverDecision) -> VolumePlacement:
     name = placement.spec.name
     if successor := decision.successors.get(name):
-        promote = promote_orphaned_replica if describe_placement_conflict(view, placement) else _fail_over
-        placement = promote(view, placement, successor)
+        placement = _promote(view, placement, successor)
 
     is_released = (placement.released or name in decision.released) and may_start_empty(view, placement)
-    is_waiting = not is_released and not is_node_ready(view, placement.primary)
+    is_waiting = not is_released and not is_primary_ready(view, placement)
     return replace(placement, released=is_released, failover_wait=decision.wait if is_waiting else None)
+
+
+def _promote(view: StoreView, placement: VolumePlacement, node_id: str) -> VolumePlacement:
+    request = placement.failover_request
+    has_conflict = bool(describe_placement_conflict(view, placement))
+    if request and (node := find_chosen_node(view, placement)):
+        is_plain_failover = not request.empty and not has_conflict and node_id in find_replica_states(view, placement)
+        if not is_plain_failover:
+            return switch_to_chosen_data(view, placement, node, empty=request.empty)
+    if has_conflict:
+        return promote_orphaned_replica(view, placement, node_id)
+    return _fail_over(view, placement, node_id)
 
 
 def _follow_group_if_empty(
@@ -263,6 +281,7 @@ def _placement_changes(
     if is_failover and (node := view.get(Node, placement.primary)):
         yield PutObject(node)  # version check: the commit fails if the node has come back
 
+    yield from map(_abandon_task, _tasks_on_cut_off_nodes(view, updated))
     for task in _tasks_to_stop(view, updated):
         yield shut_down_task(task, _stop_reason(updated, task))
     if updated.primary != placement.primary:
@@ -288,6 +307,7 @@ def _relevant_node_fields(node: object) -> object:
     description = node.description
     return (
         node.status.state,
+        node.status.is_cut_off,
         node.status.shutdown,
         node.spec,
         description.features,
@@ -363,7 +383,7 @@ def _fail_over(view: StoreView, placement: VolumePlacement, node_id: str) -> Vol
     if not has_final_sync(view, placement, node_id):
         recorded = record_volume_loss(view, placement, cause, find_replica_states(view, placement)[node_id].taken_at)
     states = {placement.primary: VolumeState(epoch=placement.epoch), **placement.states}
-    promoted = volume_moves.promote_replica(replace(recorded, states=states), node_id)
+    promoted = volume_moves.promote_replica(replace(recorded, states=states, failover_request=None), node_id)
     if not placement.move_target:
         return promoted
     aborted = volume_moves.abort_volume_move(view, placement, f"{cause}, and the volume failed over")
@@ -374,7 +394,7 @@ def _describe_primary_failure(view: StoreView, placement: VolumePlacement) -> st
     node = view.get(Node, placement.primary)
     if node is None:
         return "its node was removed"
-    if is_node_ready(view, node.id):
+    if node.status.is_reachable:
         return f"node {node_name(node)} no longer had the data"
     if node.status.shutdown:
         return f"node {node_name(node)} was shut down and did not return in time"
@@ -427,6 +447,29 @@ def _tasks_holding_volume(view: StoreView, node_id: str, name: str) -> Iterator[
 
 def _mount_source(mount: Mount) -> str:
     return mount.source
+
+
+def _tasks_on_cut_off_nodes(view: StoreView, placement: VolumePlacement) -> Iterator[Task]:
+    """Yield the tasks that a failover has left on a node that is cut off, including those that were already stopping."""
+    former = {*placement.states} - {placement.primary}
+    if placement.released:
+        former.add(placement.primary)
+    cut_off = {id for id in former if (node := view.get(Node, id)) and node.status.is_cut_off}
+    if not cut_off:
+        return
+
+    name = placement.spec.name
+    for service, _ in services_pinned_to_volume(view, name):
+        for task in view.find(Task, "service", service.id):
+            if task.node_id in cut_off and not is_task_stopped(view, task) and task_mounts_volume(view, task, name):
+                yield task
+
+
+def _abandon_task(task: Task) -> Change:
+    """Stop the task, and replace any earlier reason with one for which its successor does not wait (see `is_task_stopped`)."""
+    if should_task_run(task):
+        return shut_down_task(task, StopReason.VOLUME_FAILOVER)
+    return PutObject(replace(task, stop_reason=StopReason.VOLUME_FAILOVER.value))
 
 
 def _stop_reason(placement: VolumePlacement, task: Task) -> StopReason:

@@ -50,6 +50,13 @@ from manager.state.tasks.task_counts import (
     permanently_finished_tasks,
     tasks_in_phase,
 )
+from manager.state.volumes.volumes import (
+    explain_volume_pinning,
+    find_chosen_node,
+    find_volume_placement,
+    find_volume_wait,
+    pinned_volume_names,
+)
 from manager.store.base import StoreView
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
@@ -277,11 +284,25 @@ def _assess_node_wait(view: StoreView, service: Service, counts: TaskCounts) -> 
             continue
         node = view.get(Node, task.node_id)
         if node and node.status.is_cut_off:
-            return Assessment(DEGRADED, _describe_cut_off_wait(node), Reason.NODE_DOWN)
+            return _assess_cut_off_task(view, service, task, node)
         if task.node_wait_reason:
             reason = f"waiting for its node: {task.node_wait_reason}"
             return Assessment(DEGRADED, reason, find_task_reason(view, service, task))
     return None
+
+
+def _assess_cut_off_task(view: StoreView, service: Service, task: Task, node: Node) -> Assessment:
+    """Report the manager's wait, or the failover with which a user has ended it."""
+    names = pinned_volume_names(view, service, task, service.spec.task_template)
+    placements = filter(None, (find_volume_placement(view, name) for name in names))
+    requested = [placement for placement in placements if placement.failover_request]
+    if not requested:
+        return Assessment(DEGRADED, _describe_cut_off_wait(node), Reason.NODE_DOWN)
+
+    chosen = (placement for placement in requested if find_chosen_node(view, placement))
+    name = next(chosen, requested[0]).spec.name
+    reason = explain_volume_pinning(view, name, (node.id,))
+    return Assessment(DEGRADED, reason, find_volume_wait(view, (name,)) or Reason.NODE_DOWN)
 
 
 def _describe_cut_off_wait(node: Node) -> str:

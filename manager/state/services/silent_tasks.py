@@ -18,7 +18,7 @@ def is_on_silent_node(view: StoreView, task: Task) -> bool:
 def find_silent_tasks(view: StoreView, service: Service) -> Iterator[Task]:
     """Yield the service's live tasks on silent nodes."""
     for task in _list_candidates(view, service):
-        if task.service_id == service.id and _is_live(task) and is_on_silent_node(view, task):
+        if task.service_id == service.id and is_live_task(task) and is_on_silent_node(view, task):
             yield task
 
 
@@ -35,8 +35,8 @@ def _list_candidates(view: StoreView, service: Service) -> Iterable[Task]:
 def has_reachable_successor(view: StoreView, task: Task) -> bool:
     """Return whether another task fills the slot of this task, which is on a silent node. The other may not have started yet."""
     others = view.find(Task, "slot", slot_key(task))
-    return any(_is_live(other) and not is_on_silent_node(view, other) for other in others)
+    return any(is_live_task(other) and not is_on_silent_node(view, other) for other in others)
 
 
-def _is_live(task: Task) -> bool:
+def is_live_task(task: Task) -> bool:
     return should_task_run(task) and not task.status.state.terminal

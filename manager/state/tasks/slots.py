@@ -165,7 +165,14 @@ def accepts_tasks(node: Node) -> bool:
 
 
 def is_task_stopped(view: StoreView, task: Task) -> bool:
-    """Return whether the task has no running container, as far as the manager can determine."""
+    """Return whether the task has no running container, as far as the manager can determine.
+
+    On a node that is cut off, that includes the tasks whose data a user has told the cluster to replace.
+    """
+    if task.stop_reason in (StopReason.VOLUME_FAILOVER, StopReason.REPINNED):
+        node = view.get(Node, task.node_id)
+        if node is not None and node.status.is_cut_off:
+            return True
     return (
         task.status.state.terminal or task.status.state.order < TaskState.ASSIGNED.order or is_on_lost_node(view, task)
     )
@@ -221,7 +228,7 @@ def _initial_desired_state(service: Service, *, ready: bool) -> TaskState:
 def task_lifecycle_changed(change: ObjectChange) -> bool:
     """Return whether a task was created, deleted, terminated or given a new desired state. Ignores intermediate startup states."""
     before, after = change.before, change.after
-    if not isinstance(before, Task) or not isinstance(after, Task):
+    if not isinstance(before, Task) or not isinstance(after, Task) or before.stop_reason != after.stop_reason:
         return True
     return before.desired_state != after.desired_state or before.status.state.terminal != after.status.state.terminal
 

@@ -111,7 +111,8 @@ def _check_port_can_move(view: StoreView, service: Service, pins: Sequence[SlotP
     """Raise Conflict if only a port pins the service, because its tasks would stay with their named volume anyway."""
     source = view.get(Node, pins[0].node_id)
     is_source_usable = source is not None and source.status.is_in_service and source.spec.availability == "active"
-    if not is_source_usable and any(pin.has_read_only_data for pin in pins):
+    is_source_cut_off = source is not None and source.status.is_cut_off
+    if (is_source_cut_off or not is_source_usable) and any(pin.has_read_only_data for pin in pins):
         return  # releasing the read-only paths lets the volume move or fail over
     volumes = placed_volume_names(service)
     if volumes and not any(without_shared_paths(view, pin.local_paths) or pin.volume_paths for pin in pins):

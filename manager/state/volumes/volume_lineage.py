@@ -196,7 +196,7 @@ def find_orphaned_replica(view: StoreView, placement: VolumePlacement) -> str:
     if placement.unverified or placement.chosen or placement.released or not placement.lineage:
         return ""
     newer = _find_newer_copies(view, placement)
-    if not newer or any(node.status.state != "ready" for node in view.all(Node)):
+    if not newer or not all(node.status.is_reachable for node in view.all(Node)):
         return ""
 
     epoch = max(copy.epoch for _, copy in newer)
@@ -309,6 +309,7 @@ def _with_primary(placement: VolumePlacement, node_id: str, epoch: int) -> Volum
         revert_to="",
         closed=False,
         released=False,
+        failover_request=None,
     )
 
 

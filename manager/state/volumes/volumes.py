@@ -34,7 +34,7 @@ from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_copy import VOLUME
-from common.model.volume_placement import FAILOVER_NEVER, FailoverWait
+from common.model.volume_placement import FAILOVER_NEVER, FailoverRequest, FailoverWait
 from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
 from common.specs.project_mounts import is_unpinned_project_file
@@ -332,7 +332,7 @@ def has_replica(view: StoreView, placement: VolumePlacement) -> bool:
 
 def may_start_empty(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the primary is down, and an empty volume may replace it after the failover timeout."""
-    is_down = view.get(Node, placement.primary) is not None and not is_node_ready(view, placement.primary)
+    is_down = view.get(Node, placement.primary) is not None and not is_primary_ready(view, placement)
     return is_down and placement.spec.reprovision and not has_replica(view, placement)
 
 
@@ -361,7 +361,7 @@ def explain_volume_pinning(view: StoreView, name: str, ids: Iterable[str]) -> st
 
 
 def _is_copying_for_move(view: StoreView, placement: VolumePlacement) -> bool:
-    return bool(placement.move_target) and is_node_ready(view, placement.primary)
+    return bool(placement.move_target) and is_primary_ready(view, placement)
 
 
 def find_volume_wait(view: StoreView, names: Iterable[str]) -> Reason | None:
@@ -372,7 +372,9 @@ def find_volume_wait(view: StoreView, names: Iterable[str]) -> Reason | None:
             continue
         if placement.closed or _is_copying_for_move(view, placement):
             return Reason.VOLUME_MOVING
-        if is_node_ready(view, placement.primary) or not _has_automatic_failover(placement):
+        if find_chosen_node(view, placement):
+            return Reason.VOLUME_FAILOVER
+        if is_primary_ready(view, placement) or not _has_automatic_failover(placement):
             continue
         if has_replica(view, placement) or placement.spec.reprovision:
             return Reason.VOLUME_FAILOVER
@@ -386,8 +388,11 @@ def _has_automatic_failover(placement: VolumePlacement) -> bool:
 
 def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
     """Describe the failover that follows if the primary stays unreachable, or why none does. Return "" if none was declared."""
-    if is_node_ready(view, placement.primary):
+    if is_primary_ready(view, placement):
         return ""
+    awaits_promise = placement.failover_wait is not None and bool(placement.failover_wait.promising_node)
+    if placement.failover_request and find_chosen_node(view, placement) and not awaits_promise:
+        return f", and will {describe_requested_failover(view, placement.failover_request)}"
     if placement.failover_timeout >= FAILOVER_NEVER:
         return _describe_unaccepted_timeout(view, placement) + describe_manual_failover(view, placement)
 
@@ -434,6 +439,12 @@ def describe_promise_end(view: StoreView, placement: VolumePlacement, node_id: s
     )
 
 
+def describe_requested_failover(view: StoreView, request: FailoverRequest) -> str:
+    """Describe a user's choice, as in "fail over to node db2 at 14:03:20 UTC"."""
+    action = "start empty on" if request.empty else "fail over to"
+    return f"{action} {describe_nodes(view, (request.node_id,))} at {request.due_at:%H:%M:%S} UTC"
+
+
 def _describe_unaccepted_timeout(view: StoreView, placement: VolumePlacement) -> str:
     declared = desired_placement_spec(view, placement.spec.name)
     if declared is None or declared.failover_after >= placement.failover_timeout:
@@ -443,13 +454,38 @@ def _describe_unaccepted_timeout(view: StoreView, placement: VolumePlacement) ->
 
 def describe_manual_failover(view: StoreView, placement: VolumePlacement) -> str:
     """Return a sentence, to append to another, with the command that promotes the newest reachable replica. Or return ""."""
+    command = format_choose_command(view, placement)
+    return f". To fail over, make sure that the node is off, and run `{command}`" if command else ""
+
+
+def format_choose_command(view: StoreView, placement: VolumePlacement) -> str:
+    """Return the command that promotes the newest reachable replica, or ""."""
     replicas = find_replica_states(view, placement)
-    nodes = [node for id in replicas if (node := view.get(Node, id)) and node.status.state == "ready"]
+    nodes = [node for id in replicas if (node := view.get(Node, id)) and node.status.is_reachable]
     if not nodes:
         return ""
     newest = max(nodes, key=lambda node: replicas[node.id].snapshot_order())
-    command = f"shoal volume choose {placement.spec.name} {node_name(newest)}"
-    return f". To fail over, make sure that the node is off, and run `{command}`"
+    return f"shoal volume choose {placement.spec.name} {node_name(newest)}"
+
+
+def find_chosen_node(view: StoreView, placement: VolumePlacement) -> Node | None:
+    """Return the node that a user chose to replace the silent primary, if a timeout will allow that, and the node is reachable."""
+    request = placement.failover_request
+    if request is None or placement.failover_timeout >= FAILOVER_NEVER:
+        return None
+    return view.get(Node, request.node_id) if is_node_reachable(view, request.node_id) else None
+
+
+def is_primary_ready(view: StoreView, placement: VolumePlacement) -> bool:
+    """Return whether the primary is ready. One that is cut off counts as ready until a user ends the wait for it."""
+    if placement.failover_request:
+        return is_node_reachable(view, placement.primary)
+    return is_node_ready(view, placement.primary)
+
+
+def is_node_reachable(view: StoreView, id: str) -> bool:
+    node = view.get(Node, id)
+    return node is not None and node.status.is_reachable
 
 
 def is_node_ready(view: StoreView, id: str) -> bool:
@@ -498,6 +534,8 @@ def describe_nodes(view: StoreView, ids: Iterable[str]) -> str:
     """Describe nodes and their state, as in "node db1, which is down"."""
     nodes = sorted(filter(None, (view.get(Node, id) for id in ids)), key=node_name)
     states = {node.status.state: None for node in nodes if node.status.state != "ready"}
+    if any(node.status.is_cut_off for node in nodes):
+        states["unreachable"] = None
     suffix = f", which {'is' if len(nodes) == 1 else 'are'} {' or '.join(states)}" if states else ""
     return f"node{'s' if len(nodes) > 1 else ''} {', '.join(map(node_name, nodes))}{suffix}"
 
