@@ -15,8 +15,7 @@ from manager.state.tasks.slots import should_task_run, shut_down_task
 from manager.state.volumes.repin import plan_repin
 from manager.store.base import PutObject
 from tests.harness.findings import list_findings
-from tests.simulation.test_group_failover import DB, DB_WITH_LOGS, HOST_PATH, REPLICATED, Site, with_mount
-from tests.simulation.test_slot_pins import bind, service
+from tests.simulation.failover_site import DB, DB_WITH_LOGS, HOST_PATH, REPLICATED, Site, with_mount
 from tests.simulation.volumes import service_with_volumes
 
 MANUAL = {"copies": "2", "after": "never"}
@@ -212,7 +211,9 @@ def test_choice_for_a_stopped_service_is_a_notice() -> None:
     assert "will fail over to node b at 00:00:30 UTC" in notice.text
 
 
-@pytest.mark.parametrize("spec", [service(bind("/srv/db")), with_mount(DB, HOST_PATH)], ids=["alone", "with a volume"])
+@pytest.mark.parametrize(
+    "spec", [with_mount(service_with_volumes({}), HOST_PATH), with_mount(DB, HOST_PATH)], ids=["alone", "with a volume"]
+)
 def test_repin_ends_the_wait(spec: ServiceSpec) -> None:
     site = WaitingSite(spec)
     site.cluster.commit(*plan_repin(site.cluster.view, "db", site.cluster.view.get(Node, "b")).changes)

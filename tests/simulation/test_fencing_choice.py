@@ -13,8 +13,8 @@ from common.errors import Conflict
 from common.model import Node
 from common.model.node import CUT_OFF_MESSAGE
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
+from tests.simulation.fencing_faults import FaultInjector, about, manager_links, seconds_until_failover, simulate
 from tests.simulation.fencing_world import NODES, SHORT_TIMEOUTS, VOLUMES, FencingWorld, Manager
-from tests.simulation.test_fencing import FaultInjector, about, manager_links, seconds_until_failover, simulate
 
 
 class WaitingWorld(FencingWorld):

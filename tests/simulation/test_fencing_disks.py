@@ -9,8 +9,8 @@ import pytest
 
 from common.errors import Unavailable
 from tests.simulation import fencing_world
+from tests.simulation.fencing_faults import simulate
 from tests.simulation.fencing_world import FencingWorld, Worker
-from tests.simulation.test_fencing import simulate
 from worker.disk.hangs import MAX_DISK_STALL, PROBE_INTERVAL, DiskHangDetector
 from worker.storage.fencing.deadline_file import FencingDeadline
 

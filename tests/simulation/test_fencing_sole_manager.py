@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from common.model.volume_placement import REBOOT_ALLOWANCE
+from tests.simulation.fencing_faults import FaultInjector, about, seconds_until_failover, simulate
 from tests.simulation.fencing_world import SHORT_TIMEOUTS, VOLUMES
 from tests.simulation.sole_manager_world import Server, SoleManagerWorld
-from tests.simulation.test_fencing import FaultInjector, about, seconds_until_failover, simulate
 from worker.storage.fencing.held_promises import HeldPromises, PromiseReleaseResponse
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
 

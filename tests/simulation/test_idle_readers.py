@@ -12,9 +12,9 @@ from common.model.shared import Mount
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import PutObject
+from tests.simulation.failover_site import DB, EXTERNAL, HOST_PATH, REPLICATED, Site, with_mount
+from tests.simulation.fencing_faults import manager_links, simulate
 from tests.simulation.fencing_world import VOLUMES, FencingWorld
-from tests.simulation.test_fencing import manager_links, simulate
-from tests.simulation.test_group_failover import DB, EXTERNAL, HOST_PATH, REPLICATED, Site, with_mount
 from tests.simulation.volumes import service_with_volumes
 
 JOB = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=1))

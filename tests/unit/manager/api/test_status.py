@@ -16,10 +16,7 @@ from common.model import (
     SECOND,
     Network,
     Node,
-    Service,
-    Task,
     TaskState,
-    TaskStatus,
     VolumePlacement,
     VolumeState,
     WebCertificate,
@@ -39,26 +36,8 @@ from manager.web_dns import HostnameChecker
 from tests.harness.api_requests import STACKS, deploy_request, forwarded_headers, project
 from tests.harness.findings import list_alerts, list_findings
 from tests.unit.manager.api.api import NODE, Api
+from tests.unit.manager.api.running_stack import ROUTE, deploy, only_service, report_tasks
 from tests.unit.scaling.operations import count_lines
-
-ROUTE = {"x-shoal": {"web": "shop.internal:80"}}
-
-
-async def deploy(manager: Api, stack: str = "shop", **service: Any) -> None:
-    await manager.post(f"{STACKS}/{stack}", deploy_request(project(web=service)))
-    await manager.settle()
-    await report_tasks(manager)
-
-
-async def report_tasks(manager: Api, **fields: Any) -> None:
-    for task in manager.store.view().all(Task):
-        status = replace(TaskStatus(state=TaskState.RUNNING, timestamp=task.created_at), **fields)
-        await manager.store.commit([PutObject(replace(task, node_id=NODE, status=status))])
-
-
-def only_service(manager: Api) -> Service:
-    (service,) = manager.store.view().all(Service)
-    return service
 
 
 async def assert_verdict(manager: Api, level: str, text: str) -> None:

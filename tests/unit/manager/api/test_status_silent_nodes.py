@@ -15,7 +15,7 @@ from manager.controllers.notifications.active_alerts import AlertTracker
 from manager.state.services.health import HEALTHY
 from manager.store.base import PutObject
 from tests.unit.manager.api.api import NODE, Api
-from tests.unit.manager.api.test_status import ROUTE, deploy, only_service
+from tests.unit.manager.api.running_stack import ROUTE, deploy, only_service
 
 CUT_OFF = NodeStatus(state="ready", message=CUT_OFF_MESSAGE)
 ADDRESS_LOST = NodeStatus(state="ready", message=ADDRESS_LOST_MESSAGE)
