@@ -7,7 +7,7 @@ from common.compose.names import STACK_LABEL
 from common.model.shared import Mount
 from manager.state.volumes.colocation import SERVICE_LINKS, VOLUME_LINKS, Link, find_group
 from tests.simulation.cluster import Simulation
-from tests.simulation.test_slot_pins import LOOPBACK, bind, deploy, service
+from tests.simulation.project_specs import LOOPBACK, bind, deploy, service
 
 
 def volume(name: str) -> Mount:

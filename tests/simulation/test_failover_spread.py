@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.compose.names import STACK_LABEL
 from common.model import ServiceSpec, VolumePlacement
 from tests.simulation.cluster import Simulation
-from tests.simulation.test_slot_pins import bind, deploy, service
+from tests.simulation.project_specs import bind, deploy, service
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 DATABASES = [volume_service_spec(f"db{n}", f"data{n} log{n}", copies="2") for n in range(4)]

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from common.model import EndpointSpec, Node, PortConfig, ServiceMode, ServiceSpec, Task, TaskState
 from common.model.node import ADDRESS_LOST_MESSAGE, CUT_OFF_MESSAGE
-from common.model.service import Global, TaskRestartPolicy
+from common.model.service import Global, ReplicatedJob, TaskRestartPolicy
 from common.model.shared import Mount
 from common.model.stop_reason import StopReason
 from manager.dispatcher.endpoints import build_service_endpoint
@@ -16,12 +16,12 @@ from manager.state.services.health import CONVERGING, HEALTHY, assess_health
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
-from tests.simulation.test_schedules import JOB
-from tests.simulation.test_slot_pins import LOOPBACK, bind, deploy, service, with_container
+from tests.simulation.project_specs import LOOPBACK, bind, deploy, service, with_container
 from tests.simulation.volumes import volume_service_spec
 from tests.simulation.worker import Behavior, Fault
 
 START_TIME = 25  # seconds
+JOB = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=1))
 PROJECT = service(name="web", port=PortConfig(target_port=80, published_port=8080))
 SWARM = replace(PROJECT, labels={})
 WRITER = replace(service(bind("/srv/files"), name="web"), labels={})

@@ -6,11 +6,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL, VOLUMES_RENEWED_LABEL
+from common.compose.names import STACK_LABEL, VOLUMES_RENEWED_LABEL
 from common.model import (
     Cluster,
-    ContainerSpec,
-    EndpointSpec,
     Network,
     NetworkSpec,
     Node,
@@ -19,12 +17,11 @@ from common.model import (
     ServiceMode,
     ServiceSpec,
     SlotPin,
-    TaskSpec,
     UpdateConfig,
     UpdateStatus,
     Version,
 )
-from common.model.service import NetworkAttachmentConfig, Placement, Replicated
+from common.model.service import NetworkAttachmentConfig, Replicated
 from common.model.shared import EXTERNAL_LABEL, Driver, Mount, VolumeOptions
 from common.model.slot_pin import AnonymousVolume
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
@@ -34,10 +31,10 @@ from manager.state.volumes.repin import plan_repin
 from manager.state.volumes.slot_pins import current_slot_pins
 from manager.store.base import DeleteObject, PutObject
 from tests.simulation.cluster import Simulation
+from tests.simulation.project_specs import LOOPBACK, bind, deploy, service, with_container
 from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 NODES = ("node0", "node1", "node2")
-LOOPBACK = PortConfig(target_port=80, published_port=3000, publish_mode="host", host_ip="127.0.0.1")
 
 
 @pytest.fixture
@@ -46,35 +43,6 @@ def cluster() -> Simulation:
     for id in NODES:
         simulation.add_node(id)
     return simulation
-
-
-def bind(path: str, *, read_only: bool = False) -> Mount:
-    return Mount(type="bind", source=path, target=f"/mnt{path}", read_only=read_only)
-
-
-def service(
-    *mounts: Mount, name: str = "db", count: int = 1, port: PortConfig | None = None, **placement: Any
-) -> ServiceSpec:
-    container = ContainerSpec(image="db:1", mounts=[*mounts])
-    return ServiceSpec(
-        name=name,
-        labels={COMPOSE_MODE_LABEL: ""},
-        task_template=TaskSpec(container_spec=container, placement=Placement(**placement)),
-        mode=ServiceMode(replicated=Replicated(replicas=count)),
-        endpoint_spec=EndpointSpec(ports=[port]) if port else None,
-    )
-
-
-def with_container(spec: ServiceSpec, **changes: Any) -> ServiceSpec:
-    assert spec.task_template.container_spec
-    container = replace(spec.task_template.container_spec, **changes)
-    return replace(spec, task_template=replace(spec.task_template, container_spec=container))
-
-
-def deploy(cluster: Simulation, *specs: ServiceSpec) -> None:
-    for spec in specs:
-        cluster.create(spec.name, spec)
-    cluster.work()
 
 
 def nodes_of(cluster: Simulation, *ids: str) -> set[str]:
