@@ -89,7 +89,7 @@ from worker.compose_import.importer import ComposeImporter
 from worker.disk.hangs import DiskHangDetector
 from worker.disk.image_collector import UnusedImageCollector
 from worker.disk.old_revisions import drop_restorable_images
-from worker.disk.pressure import DiskPressureMonitor, measure_spare_bytes
+from worker.disk.pressure import DiskPressureMonitor, measure_bytes_above_reserve, measure_spare_bytes
 from worker.disk.preview_images import PreviewImageRemover
 from worker.engine.container.index import ContainerIndex
 from worker.engine.containers import ContainerManager, find_user_namespace
@@ -163,8 +163,9 @@ class WorkerDaemon:
         index, user_namespace, layout = ContainerIndex(), UserNamespace(settings), ImageStorageLayout(settings.root)
         layers, users_of = LayerStore(layout), partial(find_user_namespace, index, user_namespace)
         snapshots = BuildSnapshotStore(BuildDirectoryLayout(layout), layers)
+        above_reserve = partial(measure_bytes_above_reserve, settings.root)
         images = self._images = LocalImageStore(
-            settings, events, users_of, layers, snapshots.referenced_layer_chain_ids
+            settings, events, users_of, layers, snapshots.referenced_layer_chain_ids, above_reserve
         )
         self._volumes = LocalVolumeStore(settings, events)
         self._networks = networks = LocalNetworkManager(settings, events, NetworkAttachmentClient(manager, membership))

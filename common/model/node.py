@@ -101,6 +101,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `host_paths`: the state of the paths that services mount read-only (common/model/slot_pin.py), if it could check them.
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
     - `standby_errors`: why it lacks such images, by service ID.
+    - `standby_deferred`: those of `standby_errors` that it has only put off to save disk space, and would pull for a move.
     - `standby_versions`: the spec versions whose images it has pulled for a drain, by service ID; None for an earlier release.
     - `exposes_all_containers`: manager nodes can access all of its containers, not only those of tasks.
     - `has_docker`: Docker has a data directory on its host, so a first deploy must not skip it (worker/compose_import).
@@ -155,6 +156,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     host_paths: dict[str, str] = {}
     standby_pulls: list[str] = []
     standby_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
+    standby_deferred: list[str] = []
     standby_versions: dict[str, int] | None = None
     exposes_all_containers: bool = field(name="Open", default=False)
     has_docker: bool = False

@@ -13,7 +13,7 @@ from manager.dispatcher.standby_selections import StandbySelections
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.images.foreign_images import find_foreign_images
 from manager.state.images.image_waits import find_tasks_awaiting_node
-from manager.state.images.standby import find_standby_services, standby_group
+from manager.state.images.standby import find_standby_services, is_volume_moving_to, standby_group
 from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import StoreView
 
@@ -25,8 +25,14 @@ def build_standby_tasks(view: StoreView, group: str, node_id: str, selections: S
     found = find_standby_services(view, group, node_id, lambda service: node_id in selections.get(view, service))
     services = sorted(found, key=lambda service: service.id)
     eligible = (service for service in services if node_satisfies_placement(node, service.spec.task_template))
-    tasks = {service.id: _build_standby_task(view, service, service.spec.task_template) for service in eligible}
+    tasks = {service.id: _build_current_task(view, service, node_id) for service in eligible}
     return [*(tasks | _build_awaited_tasks(view, group, node_id)).values()]
+
+
+def _build_current_task(view: StoreView, service: Service, node_id: str) -> Task:
+    """Return the standby task of the current spec. It has the desired state READY if a volume's move waits for it."""
+    task = _build_standby_task(view, service, service.spec.task_template)
+    return replace(task, desired_state=TaskState.READY) if is_volume_moving_to(view, service, node_id) else task
 
 
 def _build_awaited_tasks(view: StoreView, group: str, node_id: str) -> dict[str, Task]:

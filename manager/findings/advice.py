@@ -20,7 +20,7 @@ from common.web.service_routes import explicit_web_routes, is_private_hostname
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.exposure import find_missing_ipv6, find_published_databases, find_unencrypted_networks
 from manager.findings.finding import Finding, Kind
-from manager.registry.replication import is_fully_replicated
+from manager.registry.replication import is_fully_replicated, lacks_space_for
 from manager.scheduling.allocator.addresses import count_addresses
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.backups.rehearsal import REHEARSAL_REASON, is_rehearsal
@@ -120,10 +120,23 @@ def check_haproxy(view: StoreView) -> Iterator[Finding]:
 
 def check_registry(view: StoreView) -> Iterator[Finding]:
     pending = (content for content in view.all(RegistryContent) if not is_fully_replicated(view, content))
-    if count := sum(content_affects_cluster_status(view, content) for content in pending):
-        text = f"under-replicated blobs in the cluster registry: {count}"
+    contents = [content for content in pending if content_affects_cluster_status(view, content)]
+    if not contents:
+        return
+
+    text = f"under-replicated blobs in the cluster registry: {len(contents)}"
+    if full := sorted({name for content in contents for name in _find_nodes_without_space(view, content)}):
+        hint = f"free disk space on {summarize_names(full)}, or add a node"
+    else:
         hint = "no action is needed if the count is falling; otherwise check pending nodes with `shoal registry df`"
-        yield Finding(Kind.REGISTRY, WARNING, "", text, hint)
+    yield Finding(Kind.REGISTRY, WARNING, "", text, hint)
+
+
+def _find_nodes_without_space(view: StoreView, content: RegistryContent) -> Iterator[str]:
+    for node_id in content.assigned_nodes:
+        node = view.get(Node, node_id)
+        if node is not None and node_id not in content.holders and lacks_space_for(node, content):
+            yield node_name(node)
 
 
 def check_rehearsal(view: StoreView) -> Iterator[Finding]:

@@ -50,6 +50,12 @@ def can_store_registry_blobs(node: Node) -> bool:
     return node.status.state == "ready" and node.spec.availability == "active"
 
 
+def lacks_space_for(node: Node, content: RegistryContent) -> bool:
+    """Return whether the node will probably refuse the content, because it would take the space that is reserved for applications."""
+    free = node.description.free_space
+    return free is not None and free < content.size
+
+
 def blob_replica_expiry(view: StoreView, node: Node) -> datetime | None:
     """Return when the replicas on an unavailable node are considered lost, or None if the node is ready."""
     if node.status.state == "ready":
@@ -71,6 +77,7 @@ def _desired_holders(view: StoreView, content: RegistryContent) -> list[str]:
     candidates = [node for node in view.all(Node) if can_store_registry_blobs(node) and node.id not in holders]
     candidates.sort(
         key=lambda node: (
+            lacks_space_for(node, content),
             node.description.disk_pressure,
             node.id not in content.assigned_nodes,
             _rendezvous_hash(content.id, node.id),

@@ -433,6 +433,9 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
             lambda content: dict.fromkeys((*content.assigned_nodes, *content.holders))
         ),
         "count": _index_on("assigned_nodes")(lambda content: (str(len(content.assigned_nodes)),)),
+        "pending": _index_on("assigned_nodes", "holders")(
+            lambda content: () if set(content.assigned_nodes) <= set(content.holders) else ("true",)
+        ),
     },
 }
 

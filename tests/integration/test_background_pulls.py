@@ -1,5 +1,6 @@
 """Tests the pulls that precede a task, for a failover or an import, with a real image store and registry client."""
 
+import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -26,10 +27,10 @@ from worker.images.store import LocalImageStore
 
 
 @asynccontextmanager
-async def empty_node() -> AsyncIterator[tuple[LocalImageStore, RegistryOperations, str]]:
+async def empty_node(data: bytes = b"data") -> AsyncIterator[tuple[LocalImageStore, RegistryOperations, str]]:
     """Yield a node's store and registry client, and the pinned name of an image that only a registry has."""
     registry = FakeRegistry()
-    digest = registry.image("1", [layer({"file": b"data"})])["digest"]
+    digest = registry.image("1", [layer({"file": data})])["digest"]
     async with registry.serve() as host, image_store() as store:
         settings = DaemonSettings(root=Path("/nowhere"), insecure_registries=[host])
         yield store, RegistryOperations(settings, store), f"{host}/db:1@{digest}"
@@ -72,6 +73,55 @@ async def test_image_that_a_drain_awaits_is_confirmed_and_does_not_give_way() ->
 
         standby.set_desired(Assignments(standby={}), confirmed=True)
         assert standby.describe(NodeDescription()).standby_versions == {}
+
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize(
+    ("above_reserve", "other_downloads", "fits"),
+    [
+        (5 * MIB, 0, True),
+        (5 * MIB // 2, 0, True),
+        (3 * MIB // 2, 0, False),
+        (5 * MIB, 4 * MIB, False),
+        (-MIB, 0, False),
+    ],
+)
+async def test_image_for_a_move_is_pulled_if_it_fits_above_the_reserve(
+    above_reserve: int, other_downloads: int, fits: bool
+) -> None:
+    async with empty_node(random.Random(0).randbytes(MIB)) as (store, distribution, image):
+        space = store.components.download_space
+        space.measure = lambda: above_reserve - stored_bytes(store)
+        standby = StandbyImages(store, distribution, list, lambda: 0)
+        awaited = replace(task(image=image), service_id="db", desired_state=TaskState.READY)
+        standby.set_desired(Assignments(standby={"shop": [awaited]}), confirmed=True)
+        with space.claim(other_downloads):
+            await standby.pull_missing()
+
+        assert has_image(store, image) == fits
+        assert ("cannot spare" in standby.describe(NodeDescription()).standby_errors.get("db", "")) != fits
+        assert space.measure() >= min(above_reserve, 0) - 4096, "only the manifest and the config may exceed it"
+        assert space.claimed_bytes == 0
+
+
+def stored_bytes(store: LocalImageStore) -> int:
+    return sum(path.stat().st_size for path in store.components.layout.root.rglob("*") if path.is_file())
+
+
+@pytest.mark.parametrize(("above_reserve", "deferred"), [(MIB, ["db"]), (10, [])])
+async def test_image_for_a_failover_is_deferred_only_if_a_move_could_pull_it(
+    above_reserve: int, deferred: list[str]
+) -> None:
+    async with empty_node() as (store, distribution, image):
+        store.components.download_space.measure = lambda: above_reserve
+        standby = StandbyImages(store, distribution, list, lambda: 0)
+        writer = replace(task(image=image), service_id="db")
+        standby.set_desired(Assignments(standby={"shop": [writer]}), confirmed=True)
+        await standby.pull_missing()
+        description = standby.describe(NodeDescription())
+        assert ([*description.standby_errors], description.standby_deferred) == (["db"], deferred)
 
 
 @pytest.mark.parametrize("origin", ["built here", "pulled by a user"])

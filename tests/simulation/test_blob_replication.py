@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from common.model import Cluster, Node, NodeSpec, NodeStatus, RegistryBlob, RegistryConfig, RegistryContent
 from common.protocol.registry_api import StoredBlobsReport
+from manager.findings.advice import check_registry
 from manager.loops.base import Requeue
 from manager.loops.driver import build_next_batch
 from manager.loops.images.blob_replication import BlobReplicationLoop
@@ -57,6 +58,13 @@ class ReplicationWorld:
         await self.store.commit([PutObject(replace(node, spec=NodeSpec(availability=availability)))])
         self._queue.observe(await anext(events))
 
+    async def set_free_space(self, id: str, free_space: int) -> None:
+        events = self.store.watch()
+        node = self.store.view().get(Node, id)
+        description = replace(node.description, free_space=free_space)
+        await self.store.commit([PutObject(replace(node, description=description))])
+        self._queue.observe(await anext(events))
+
     async def reconcile(self) -> None:
         """Run the replication loop, then let the ready nodes fetch or delete blobs accordingly."""
         events = self.store.watch()
@@ -71,6 +79,8 @@ class ReplicationWorld:
         up = {node.id for node in self.store.view().all(Node) if node.status.state == "ready"}
         holders = self.holders[content.id]
         for id in sorted(up):
+            if self.store.view().get(Node, id).description.free_space == 0:
+                continue
             if id in content.assigned_nodes and (holders & up or id in holders) and self.random.random() < 0.7:
                 holders.add(id)
                 changes = record_fetched_blobs(self.store.view(), StoredBlobsReport(node_id=id, digests=[content.id]))
@@ -175,3 +185,20 @@ async def test_blobs_leave_drained_nodes_as_soon_as_another_node_is_active() -> 
         await world.heal()
         assert all(holders == {"n4"} for holders in world.holders.values())
         assert not describe_data_lost_with_node(store.view(), store.view().get(Node, "n0"))
+
+
+async def test_blob_that_does_not_fit_is_reported_and_goes_to_the_first_node_with_space() -> None:
+    async with open_store(InMemoryConsensusLog(), lambda: datetime(2024, 1, 1, tzinfo=UTC)) as store:
+        world = ReplicationWorld(store, seed=0, copies=2)
+        await world.set_up()
+        for number in range(1, 5):
+            await world.set_free_space(f"n{number}", 0)
+        await world.heal()
+        assert all(holders == {"n0"} for holders in world.holders.values())
+        [finding] = check_registry(store.view())
+        assert finding.remedy.startswith("free disk space on n")
+
+        await world.set_free_space("n3", 100)
+        await world.heal()
+        assert all(holders == {"n0", "n3"} for holders in world.holders.values())
+        assert not [*check_registry(store.view())]

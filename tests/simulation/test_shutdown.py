@@ -47,6 +47,23 @@ def test_volume_and_replica_exchange_their_nodes(sim: Simulation, disk_pressure:
     assert not list_pending_evacuations(sim.view, before.primary)
 
 
+def test_volume_moves_to_a_node_that_had_only_deferred_its_image(sim: Simulation) -> None:
+    volume = deploy_volume(sim, volume_service_spec(copies="1"))
+    source = volume.placement.primary
+    (target,) = volume.placement.replicas
+    edit_node(sim, target, "description", standby_errors={"db": "the disk cannot spare it"}, standby_deferred=["db"])
+    report_shutdown(sim, source)
+    volume.run_round()
+    assert list_pending_evacuations(sim.view, source)
+    assert volume.writers() == {source}
+
+    edit_node(sim, target, "description", standby_errors={}, standby_deferred=[])
+    for _ in range(3):
+        sim.advance(5)
+        volume.run_round()
+    assert volume.writers() == {target}
+
+
 @pytest.mark.parametrize(
     "obstacle", ["no replica", "local port", "no capacity", "no quorum", "old manager", "blocked", "no image"]
 )

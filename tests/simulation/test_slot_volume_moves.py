@@ -107,6 +107,21 @@ def test_task_runs_until_the_target_has_pulled_its_image() -> None:
     assert volume.task_nodes() == {target}
 
 
+def test_deploy_whose_pull_fails_does_not_end_the_wait_for_the_image() -> None:
+    volume = SlotVolume(service())
+    volume.drain()
+    cluster = volume.cluster
+    (original,) = cluster.running("db")
+    describe_node(cluster, volume.placement.move_target, standby_errors={"db": "pull access denied"})
+    spec = cluster.service("db").spec
+    container = replace(spec.task_template.container_spec, image="db:2")
+    cluster.update("db", replace(spec, task_template=replace(spec.task_template, container_spec=container)))
+    cluster.advance(900)
+    volume.run_rounds()
+    assert [task.id for task in cluster.running("db")] == [original.id]
+    assert "pull access denied" in describe_move_image_wait(cluster.view, volume.placement)
+
+
 def test_named_and_anonymous_volumes_move_together() -> None:
     volume = SlotVolume(volume_service_spec())
     named = SimulatedVolume(volume.cluster)

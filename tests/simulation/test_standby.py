@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
-from common.model import Node, Service, ServiceMode, ServiceSpec, VolumePlacement
+from common.model import Node, Service, ServiceMode, ServiceSpec, TaskState, VolumePlacement
 from common.model.feature_gates import STANDBY_IMAGES, SUPPORTED_FEATURES
 from common.model.node import NodeShutdown
 from common.model.service import Placement, Replicated
@@ -46,6 +46,15 @@ def test_only_replica_nodes_stand_by_and_only_for_what_they_could_run() -> None:
     assert standby_services(cluster, "replica") == ["db", "web"]
     assert standby_services(cluster, "other") == []
     assert standby_services(cluster, "replica", without=STANDBY_IMAGES) == []
+
+
+def test_target_of_a_move_is_told_that_the_move_awaits_the_image() -> None:
+    cluster = deploy_on_first_node()
+    cluster.set_node("primary", availability="drain")
+    cluster.settle()
+    session = NodeAssignments("replica", SubscriptionIndex(), lambda: None, lambda _: None, SUPPORTED_FEATURES)
+    tasks = session.take_snapshot(cluster.view).standby["shop"]
+    assert [task.service_id for task in tasks if task.desired_state is TaskState.READY] == ["db"]
 
 
 def test_stateless_task_of_a_lost_node_starts_where_its_image_is() -> None:

@@ -17,6 +17,7 @@ from common.disk_settings import MIN_FREE_INODES, DiskAmount
 from common.errors import ShoalError
 from common.model import NodeDescription
 from common.model.duty import Duty
+from worker.storage.replication.steps import reserved_disk_bytes
 from worker.volumes.pool.layout import VolumePoolLayout
 from worker.volumes.pool.space import free_bytes, measure_filesystem, measure_root_filesystem
 
@@ -44,6 +45,12 @@ def has_disk_pressure(disk: os.statvfs_result, min_free: DiskAmount, *, had_pres
 def is_disk_full(disk: os.statvfs_result) -> bool:
     has_inode_limit = disk.f_files > 0
     return free_bytes(disk) < FULL_DISK_BYTES or (has_inode_limit and disk.f_favail < FULL_DISK_INODES)
+
+
+def measure_bytes_above_reserve(root: Path) -> int:
+    """Return how much fits under `root` without using the space that is reserved for applications. The result may be negative."""
+    disk = measure_root_filesystem(root)
+    return free_bytes(disk) - reserved_disk_bytes(disk)
 
 
 def measure_spare_bytes(root: Path, min_free: DiskAmount) -> int:

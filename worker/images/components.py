@@ -13,6 +13,7 @@ from worker.host.events import EventBus
 from worker.images.blobs import BlobStore
 from worker.images.catalog import ImageCatalog, ImageCommitSource, ImageRecord, StoredImage
 from worker.images.config import CONFIG_TYPE, Descriptor, Manifest, digest_of, parse_image_config, parse_manifest
+from worker.images.download_space import DownloadSpace
 from worker.images.garbage import ImageGarbageCollector
 from worker.images.layers import Layer, LayerStore
 from worker.images.layout import ImageStorageLayout
@@ -30,6 +31,7 @@ class ImageStoreComponents:
     catalog: ImageCatalog
     roots: RootfsManager
     garbage: ImageGarbageCollector
+    download_space: DownloadSpace
 
     async def add_image(
         self,

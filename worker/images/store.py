@@ -23,6 +23,7 @@ from worker.images.blobs import BlobStore
 from worker.images.catalog import ImageCatalog, StoredImage
 from worker.images.components import ImageStoreComponents
 from worker.images.config import ImageConfig
+from worker.images.download_space import DownloadSpace
 from worker.images.garbage import ImageGarbageCollector
 from worker.images.initlayer import check_overlay_support, make_init_layer
 from worker.images.job_types import ExportRootJob
@@ -39,7 +40,7 @@ from worker.images.views import ImageApiViews
 
 
 class LocalImageStore:
-    """Manages this node's images. `get_userns` is passed to `RootfsManager`."""
+    """Manages this node's images. `get_userns` is passed to `RootfsManager`, and `measure_download_space` to `DownloadSpace`."""
 
     def __init__(
         self,
@@ -48,6 +49,7 @@ class LocalImageStore:
         get_userns: Callable[[str], UserNamespace | None] = lambda container: None,
         layers: LayerStore | None = None,
         build_cache_chains: Callable[[], Iterable[str]] = tuple,
+        measure_download_space: Callable[[], int] | None = None,
     ) -> None:
         self._format = settings.layer_format
         layout, pins = ImageStorageLayout(settings.root), GcPinTracker()
@@ -55,7 +57,10 @@ class LocalImageStore:
         catalog, roots = ImageCatalog(layout, layers), RootfsManager(layout, layers, get_userns)
         retained, cache_limit = RetainedBlobs(settings.root), settings.cache_size << 20
         garbage = ImageGarbageCollector(layout, catalog, layers, roots, pins, retained, build_cache_chains, cache_limit)
-        self.components = ImageStoreComponents(layout, events, pins, BlobStore(layout), layers, catalog, roots, garbage)
+        space = DownloadSpace(measure_download_space or layout.free_bytes)
+        self.components = ImageStoreComponents(
+            layout, events, pins, BlobStore(layout), layers, catalog, roots, garbage, space
+        )
         self.views = ImageApiViews(self.components)
         self.removal = ImageRemover(self.components, self.publish_event)
 

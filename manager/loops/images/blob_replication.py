@@ -19,10 +19,11 @@ from manager.registry.replication import (
 from manager.store.base import Change, DeleteObject, ObjectChange, StoreView
 
 ALL_KEY, NODE_PREFIX = "all", "node:"
+PENDING_KEY = "pending"
 
 
 class BlobReplicationLoop:
-    """Keys are content IDs, "node:<id>" and "all"."""
+    """Keys are content IDs, "node:<id>", "all", and "pending" for the content that an assigned node does not have yet."""
 
     name = "copies"
     serial = False
@@ -36,7 +37,9 @@ class BlobReplicationLoop:
             case RegistryContent(id=content):
                 return (content,)
             case Node(id=id):
-                return (f"{NODE_PREFIX}{id}",) if _node_availability(before) != _node_availability(after) else ()
+                if _node_availability(before) != _node_availability(after):
+                    return (f"{NODE_PREFIX}{id}", PENDING_KEY)
+                return (PENDING_KEY,) if _node_space(before) != _node_space(after) else ()
             case Cluster():
                 return (ALL_KEY,) if _registry_settings(before) != _registry_settings(after) else ()
         return ()
@@ -45,10 +48,9 @@ class BlobReplicationLoop:
         return (ALL_KEY, *(f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_registry_blobs(node)))
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
-        if key == ALL_KEY:
-            return [
-                change for content in view.all(RegistryContent) for change in reconcile_blob_replicas(view, content)
-            ]
+        if key in (ALL_KEY, PENDING_KEY):
+            contents = view.all(RegistryContent) if key == ALL_KEY else view.find(RegistryContent, "pending", "true")
+            return [change for content in contents for change in reconcile_blob_replicas(view, content)]
         if key.startswith(NODE_PREFIX):
             return _reconcile_node(view, key)
         content = view.get(RegistryContent, key)
@@ -75,6 +77,10 @@ def _reconcile_node(view: StoreView, key: str) -> list[Change | Requeue]:
 
 def _node_availability(node: object) -> tuple[str, str] | None:
     return (node.status.state, node.spec.availability) if isinstance(node, Node) else None
+
+
+def _node_space(node: object) -> tuple[int | None, bool] | None:
+    return (node.description.free_space, node.description.disk_pressure) if isinstance(node, Node) else None
 
 
 def _registry_settings(cluster: object) -> object:

@@ -25,6 +25,7 @@ from manager.scheduling.scheduler.replicas import (
 )
 from manager.scheduling.scheduler.usage import compute_node_load, task_reservation
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
+from manager.state.images.standby import can_get_standby_image
 from manager.state.services.dependencies import list_running_dependencies
 from manager.state.services.disruption import find_unhealthy_sibling_task
 from manager.state.services.update_order import starts_replacement_first
@@ -126,7 +127,7 @@ def _may_save_data_on_stop(view: StoreView, service: Service, task: Task) -> boo
 def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
     load = compute_node_load(view, node)
     for service, task in tasks:
-        if service.id in node.description.standby_errors or not has_read_only_paths(view, service, task.slot, node):
+        if not can_get_standby_image(node, service.id) or not has_read_only_paths(view, service, task.slot, node):
             return False
         template = service.spec.task_template
         if not all(each.accepts_node(load) for each in node_filters_for_task(task, template)):

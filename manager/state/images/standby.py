@@ -69,6 +69,15 @@ def lacks_standby_image(node: Node, service_id: str) -> bool:
     return service_id in node.description.standby_errors or service_id in node.description.standby_pulls
 
 
+def can_get_standby_image(node: Node, service_id: str) -> bool:
+    """Return whether the node has reported no reason why it could not pull the service's image for a move."""
+    return service_id not in node.description.standby_errors or service_id in node.description.standby_deferred
+
+
+def is_volume_moving_to(view: StoreView, service: Service, node_id: str) -> bool:
+    return any(placement.move_target == node_id for placement in find_service_placements(view, service))
+
+
 def is_move_target_pulling(view: StoreView, placement: VolumePlacement) -> bool:
     """Return whether the move's target is still pulling the image of a service that mounts the volume."""
     target = view.get(Node, placement.move_target)
@@ -85,7 +94,7 @@ def find_move_image_error(view: StoreView, placement: VolumePlacement) -> str:
         return ""
     for service, _ in services_pinned_to_volume(view, placement.spec.name):
         error = target.description.standby_errors.get(service.id)
-        if error and _runs_current_version(view, service, placement.primary):
+        if error and _must_keep_running(view, service, placement.primary):
             return error
     return ""
 
@@ -98,10 +107,16 @@ def describe_move_image_wait(view: StoreView, placement: VolumePlacement) -> str
     return "the move's target is pulling the image" if is_move_target_pulling(view, placement) else ""
 
 
-def _runs_current_version(view: StoreView, service: Service, node_id: str) -> bool:
+def _must_keep_running(view: StoreView, service: Service, node_id: str) -> bool:
+    """Return whether the service has a task on the node that a move must not stop without the target's image.
+
+    The target reports only on the current version. In a drain, a deploy whose pull fails must not end the wait for an older one.
+    """
+    node = view.get(Node, node_id)
+    is_drain = node is not None and node.spec.availability == "drain"
     tasks = (task for task in view.find(Task, "service", service.id) if task.node_id == node_id)
     running = (task for task in tasks if task.status.state is TaskState.RUNNING)
-    return any(not is_replaced_version(service, task.spec_version.index) for task in running)
+    return any(is_drain or not is_replaced_version(service, task.spec_version.index) for task in running)
 
 
 def _replicating_nodes(placement: VolumePlacement) -> Sequence[str]:

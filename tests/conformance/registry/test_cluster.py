@@ -10,7 +10,7 @@ from common.protocol import registry_api
 from tests.harness.registry_client import RegistryClient, digest_of, registry_client
 from tests.harness.registry_node import RegistryGroup, registry_group
 from tests.harness.wait import eventually
-from worker.images.registry import replicator
+from worker.images.registry import manifests, replicator
 
 LAYER = b"a layer of an image"
 DIGEST = digest_of(LAYER)
@@ -132,3 +132,20 @@ async def test_blob_with_unreachable_holders_returns_503_not_404(
         group.nodes[node].up = False
     assert (await clients[third].request("GET", f"blobs/{DIGEST}")).status == 503
     assert (await clients[third].request("HEAD", f"blobs/{DIGEST}")).status == 200
+
+
+async def test_replicas_stay_above_the_reserve_and_resume_when_there_is_space(
+    group: RegistryGroup, clients: dict[str, RegistryClient], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(manifests, "REPLICATION_TIMEOUT", 0)
+    await group.set_state("c", "down")
+    checks = []
+    space = group.nodes["b"].components.download_space
+    space.measure = lambda: checks.append("checked") or 2 * len(LAYER) - 1
+    with space.claim(len(LAYER)):  # another download
+        await clients["a"].put_image("1", LAYER)
+        await eventually(lambda: len(checks) > 6)
+        assert not node_has_blob(group, "b")
+
+    await eventually(lambda: group.holders(DIGEST) == ["a", "b"])
+    assert space.claimed_bytes == 0

@@ -2,14 +2,15 @@
 
 Image collection keeps them, because their services reference them. They give way to applications if the disk is nearly full.
 
-A drain waits for the tasks with the desired state READY. These are about to run here, so they come first and never give way.
+A drain or a volume's move waits for the tasks with the desired state READY. These are about to run here, so they come first, are
+pulled if they fit above the applications' reserve, and are never deleted.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from itertools import chain
 
 import structlog
@@ -26,11 +27,11 @@ from worker.agent.images.images import ensure_task_images, task_image_names
 from worker.engine.container.container import Container
 from worker.images.catalog import StoredImage
 from worker.images.distribution.distribution import RegistryOperations
-from worker.images.distribution.space_limit import limit_pull_space
+from worker.images.distribution.space_limit import PullLimit, limit_pull_space
 from worker.images.store import LocalImageStore
 
 RETRY_DELAY = 2.0  # seconds after the first failure
-DRAIN_RETRY_DELAY = 15.0  # seconds at most while a drain waits
+DRAIN_RETRY_DELAY = 15.0  # seconds at most while a drain or a move waits
 CHECK_INTERVAL = 300.0  # seconds; a user may delete an image
 MAX_REPORTED_SERVICES = 50
 MAX_ERROR_LENGTH = 1000  # characters; the remedy comes last
@@ -60,6 +61,7 @@ class StandbyImages:
         self._tasks: dict[str, Task] = {}  # by service ID
         self._pending: set[str] = set()  # the services with a missing image whose first pull is unfinished
         self._errors: dict[str, str] = {}
+        self._deferred: set[str] = set()  # those of `_errors` whose images a move could pull
         self._versions: dict[str, int] = {}  # of the awaited tasks whose images are here, by service ID
         self._changed = asyncio.Event()
 
@@ -73,6 +75,7 @@ class StandbyImages:
         unchanged = {id for id, task in tasks.items() if task == self._tasks.get(id)}
         self._errors = {id: error for id, error in self._errors.items() if id in unchanged}
         self._pending &= unchanged
+        self._deferred &= unchanged
         self._versions = {id: version for id, version in self._versions.items() if id in unchanged}
         if missing := {id for id in tasks.keys() - unchanged if not self._has_images(tasks[id])}:
             self._pending |= missing
@@ -86,6 +89,7 @@ class StandbyImages:
             node,
             standby_pulls=sorted(self._pending)[:MAX_REPORTED_SERVICES],
             standby_errors={id: self._errors[id] for id in failed},
+            standby_deferred=[id for id in failed if id in self._deferred],
             standby_versions=dict(self._versions),
         )
 
@@ -105,7 +109,9 @@ class StandbyImages:
         tasks = self._tasks
         for id in sorted(tasks, key=self._priority):
             if task := self._tasks.get(id):
-                self._record_result(task, await self._pull(task))
+                limit = PullLimit(spare_bytes=None if _is_awaited(task) else self._spare_bytes())
+                error = await self._pull(task, limit)
+                self._record_result(task, error, is_deferred=limit.is_deferred)
             if self._tasks is not tasks and any(map(self._is_untried_for_drain, self._tasks)):
                 return
 
@@ -132,11 +138,11 @@ class StandbyImages:
                 self._changed.set()
         await self._images.components.garbage.collect()
 
-    async def _pull(self, task: Task) -> str:
+    async def _pull(self, task: Task, limit: PullLimit) -> str:
         """Return the error message, or "" on success. A deploy user's access is also proved now, while the registry is up."""
         records = self._accepted_images.records if self._accepted_images else None
         try:
-            with nullcontext() if _is_awaited(task) else limit_pull_space(self._spare_bytes()):
+            with limit_pull_space(limit):
                 await ensure_task_images(self._images, self._distribution, task, self._assignments, records)
             await authorize_task_images(
                 self._images, self._distribution, task, self._assignments, self._list_containers, records
@@ -148,11 +154,12 @@ class StandbyImages:
             self._accepted_images.add_task(task)
         return ""
 
-    def _record_result(self, task: Task, error: str) -> None:
+    def _record_result(self, task: Task, error: str, *, is_deferred: bool) -> None:
         id = task.service_id
         if self._tasks.get(id) != task:
             return  # it changed during the pull
         self._pending.discard(id)
+        self._deferred.discard(id)
         if _is_awaited(task):
             self._request_report()
         if not error:
@@ -162,6 +169,8 @@ class StandbyImages:
             return
 
         self._versions.pop(id, None)
+        if is_deferred:
+            self._deferred.add(id)
         if id not in self._errors:
             log.warning("failed to pull a standby image, retrying", service=task.name, error=error)
         self._errors[id] = error[:MAX_ERROR_LENGTH]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass
 
 import msgspec
@@ -23,7 +23,12 @@ from worker.images.distribution.origin import ClusterRegistry, ImagePullSource
 from worker.images.distribution.platforms import Platform
 from worker.images.distribution.progress import TransferProgressReporter
 from worker.images.distribution.repository import FetchedManifest, ManifestHead, is_sha256_digest
-from worker.images.distribution.space_limit import DISK_USAGE_FACTOR, check_pull_space
+from worker.images.distribution.space_limit import (
+    DISK_USAGE_FACTOR,
+    claim_pull_space,
+    is_pull_for_move,
+    measure_unpacked_size,
+)
 from worker.images.distribution.transport import RegistryTransport
 from worker.images.layers import Layer, chain_ids
 from worker.images.p2p.sharing import PeerBlobSharing
@@ -184,12 +189,13 @@ class _ImagePull:
             )
         await self._origin.check_layers(manifest.layers)
         chains = chain_ids(diff_ids)
-        if image not in self._components.catalog:
-            pairs = zip(manifest.layers, chains, strict=True)
-            check_pull_space(sum(layer.size for layer, chain in pairs if chain not in self._components.layers))
-            blobs = [layer.digest for layer in manifest.layers]
-            self._components.garbage.leases.acquire(image, [*chains, *blobs])
-        layers = await self._pull_layers(pins, manifest, diff_ids, chains, image)
+        pairs = zip(manifest.layers, chains, strict=True)
+        missing = [layer for layer, chain in pairs if chain not in self._components.layers]
+        with claim_pull_space(self._components.download_space, await self._find_needed_space(pins, missing)):
+            if image not in self._components.catalog:
+                blobs = [layer.digest for layer in manifest.layers]
+                self._components.garbage.leases.acquire(image, [*chains, *blobs])
+            layers = await self._pull_layers(pins, manifest, diff_ids, chains, image)
         if self._collectible and not self._origin.is_cluster_registry:
             stored = await self._add_image_with_source_blobs(pins, config, layers, fetched)
         else:
@@ -202,6 +208,27 @@ class _ImagePull:
                 f"image platform ({platforms.platform_of(stored.config)}) does not match the requested platform ({platform})"
             )
         return stored
+
+    async def _find_needed_space(self, pins: GcPinSet, layers: list[Descriptor]) -> int:
+        """Return the bytes that pulling these layers will take. If an estimate would block a move, fetch the blobs and measure them."""
+        space = self._components.download_space
+        absent = [layer for layer in layers if layer.digest not in self._components.blobs]
+        download_size = sum(layer.size for layer in absent)
+        packed_size = sum(layer.size for layer in layers)
+        estimate = download_size + packed_size * (DISK_USAGE_FACTOR - 1)
+        if not is_pull_for_move() or space.can_fit(estimate) or not space.can_fit(download_size + packed_size):
+            return estimate
+
+        pins.add(*(layer.digest for layer in layers))
+        if any(layer.digest not in space.unpacked_sizes for layer in layers):
+            with space.claim(download_size):
+                for layer in absent:
+                    await self._origin.fetch_source_blob(pins, layer)
+            download_size = 0
+            for layer in layers:
+                blob = self._components.blobs.path(layer.digest)
+                space.unpacked_sizes[layer.digest] = await asyncio.to_thread(measure_unpacked_size, blob, estimate)
+        return download_size + sum(space.unpacked_sizes[layer.digest] for layer in layers)
 
     async def _add_image_with_source_blobs(
         self, pins: GcPinSet, config: bytes, layers: list[Layer], fetched: FetchedManifest
@@ -225,22 +252,22 @@ class _ImagePull:
         """Fetch blobs until one fails, and return the digests of those that were fetched."""
         digests = []
         try:
-            self._check_source_blob_space(descriptors)
-            for descriptor in descriptors:
-                await self._origin.fetch_source_blob(pins, descriptor)
-                digests.append(descriptor.digest)
+            with self._claim_source_blob_space(descriptors):
+                for descriptor in descriptors:
+                    await self._origin.fetch_source_blob(pins, descriptor)
+                    digests.append(descriptor.digest)
         except (RegistryError, ShoalError, OSError) as error:
             log.warning("failed to fetch a reused layer for other nodes", image=str(self._reference), error=str(error))
         return digests
 
-    def _check_source_blob_space(self, descriptors: list[Descriptor]) -> None:
+    def _claim_source_blob_space(self, descriptors: list[Descriptor]) -> AbstractContextManager[None]:
         """Raise NoSpace unless the disk would also have had space to pull these layers."""
         size = sum(blob.size for blob in descriptors if blob.digest not in self._components.blobs)
         if not size:
-            return
-        check_pull_space(size)
+            return nullcontext()
         if size * DISK_USAGE_FACTOR > self._components.layout.free_bytes():
             raise NoSpace("the disk is almost full: free some space")
+        return claim_pull_space(self._components.download_space, size * DISK_USAGE_FACTOR)
 
     async def _pull_layers(
         self, pins: GcPinSet, manifest: Manifest, diff_ids: list[str], chains: list[str], image: str

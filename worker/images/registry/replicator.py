@@ -16,7 +16,7 @@ from common.aio.backoff import Backoff
 from common.aio.duties import attempt_duty
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.timeouts import wait_event
-from common.errors import ShoalError, Unavailable
+from common.errors import NoSpace, ShoalError, Unavailable
 from common.model.duty import Duty
 from common.protocol.wire import BlobAssignment
 from worker.images.components import ImageStoreComponents
@@ -90,15 +90,28 @@ class BlobReplicator:
     async def _replicate(self, digest: str) -> None:
         """Fetch a blob and report it to the managers, retrying until that succeeds or it is no longer assigned."""
         backoff = Backoff(*RETRY_BACKOFF)
+        has_logged_shortage = False
         while (blob := (self._desired or {}).get(digest)) is not None:
             try:
                 async with self._slots:
-                    await self._content.fetch_and_retain(digest, blob.size)
+                    await self._fetch_above_reserve(blob)
                 await self._metadata.report_stored_blobs([digest])
                 break
+            except NoSpace as error:
+                if not has_logged_shortage:
+                    log.warning("waiting for disk space to replicate a registry blob", digest=digest, reason=str(error))
+                has_logged_shortage = True
             except (ShoalError, OSError) as error:
                 log.warning("failed to replicate registry blob, retrying", digest=digest, reason=str(error))
             await asyncio.sleep(backoff.next_delay())
+
+    async def _fetch_above_reserve(self, blob: BlobAssignment) -> None:
+        """Raises NoSpace, without downloading anything, if the blob would take space that is reserved for applications."""
+        space = self._components.download_space
+        size = 0 if blob.digest in self._content else blob.size
+        space.require(size, "the replica")
+        with space.claim(size):
+            await self._content.fetch_and_retain(blob.digest, blob.size)
 
     async def _release_unassigned(self) -> None:
         """Release blobs that were withdrawn and are past their grace period."""

@@ -120,7 +120,7 @@ def require_free_space(directory: Path, size: int = 0, purpose: str = "volume re
 
 
 def reserved_disk_bytes(disk: os.statvfs_result) -> int:
-    """Return the number of bytes that replication must leave free."""
+    """Return the number of bytes that replication, backups and background downloads must leave free for applications."""
     return min(_DISK_RESERVE, disk.f_blocks * disk.f_frsize // 20)
 
 
