@@ -6,15 +6,14 @@ from pathlib import Path
 import pytest
 
 from examples.lab.host import Host
-from examples.lab.layout import LabError
 from tests.harness.lab import ClusterLab, call_host_api, lab, service_containers
+from tests.harness.write_log import has_replica, written_lines
 from worker.runtime.cgroups import Cgroup
 from worker.runtime.layout import OciBundleLayout
 from worker.storage.fencing.deadline_file import SUSPENDED_MARKER
 from worker.storage.fencing.lease import seconds_since_boot
 
 FAILOVER_AFTER = 40  # seconds
-LOG_PATH = "/var/lib/shoal/volumes/{}/_data/log"
 COMPOSE_FILE = f"""
 services:
   db:
@@ -39,20 +38,6 @@ def lab_cluster(tmp_path: Path) -> Iterator[ClusterLab]:
         cluster.cluster.until(lambda: has_replica(cluster), "a replica exists")
         cluster.cluster.until(lambda: any(map(written_lines, cluster.workers)), "the task writes")
         yield cluster
-
-
-def has_replica(lab_cluster: ClusterLab) -> bool:
-    volumes = call_host_api(lab_cluster.managers[0], "/shoal/v1/cluster/volumes")
-    return any(replica["Taken"] for volume in volumes if volume["Name"] == "shop_data" for replica in volume["Copies"])
-
-
-def written_lines(host: Host, volume: str = "shop_data") -> list[tuple[float, str]]:
-    """Return the timestamp and task ID of each written line. All lab hosts share the clock."""
-    try:
-        lines = host.run("cat", LOG_PATH.format(volume)).splitlines()
-    except LabError:
-        return []
-    return [(float(fields[0]), fields[2]) for line in lines if len(fields := line.split()) == 3]
 
 
 def writing_host(lab_cluster: ClusterLab) -> Host:
