@@ -63,7 +63,7 @@ def promotion_findings(view: StoreView, placement: VolumePlacement) -> Iterator[
     """Report a new primary that may not use its replica yet, as after `volume choose`."""
     if placement.states.get(placement.primary, VolumeState()).promise_seconds:
         name = placement.spec.name
-        text = f"volume {name} is unavailable until {describe_promise_end(view, placement, placement.primary)}"
+        text = f"volume {name} becomes available {describe_promise_end(view, placement, placement.primary)}"
         hint = "wait, or start the former primary, which ends the promise"
         yield Finding(Kind.REPLICAS, WARNING, name, text, hint)
 

@@ -106,7 +106,7 @@ def test_choice_waits_for_the_promise_of_the_chosen_node() -> None:
     assert "(in 200s)" in site.choose_and_explain("data")
     site.cluster.advance(100)
     assert site.primary == "a"
-    assert "once the promise of node b not to take over has expired" in site.find_problem().text
+    assert "when the promise of node b not to take over expires" in site.find_problem().text
 
     report_promise(0)
     site.cluster.advance(1)

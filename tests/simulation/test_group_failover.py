@@ -60,7 +60,7 @@ def test_volume_stays_until_the_replicas_promise_has_ended(is_removed: bool) -> 
     site = Site(DB)
     report_promises(site, 630)
     site.lose_primary(100)
-    assert "not to take over has expired, which takes up to 630s" in site.explain_wait()
+    assert "will fail over within 630s, when the promise of node" in site.explain_wait()
     if is_removed:
         site.cluster.commit(DeleteObject(site.cluster.view.get(Node, "a")))
     site.cluster.advance(100)
@@ -79,9 +79,7 @@ def test_status_explains_why_a_chosen_replica_is_not_promoted_yet() -> None:
 
     site.cluster.commit(*choose_volume(site.cluster.view, "data", ChooseVolumeRequest(node="b")))
     [finding] = promotion_findings(site.cluster.view, site.volumes["data"].placement)
-    assert finding.text.startswith(
-        "volume data is unavailable until the promise of node b not to take over has expired"
-    )
+    assert finding.text.startswith("volume data becomes available within 630s, when the promise of node b")
 
 
 def test_suggested_command_ends_the_tie() -> None:

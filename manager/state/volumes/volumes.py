@@ -402,7 +402,7 @@ def _describe_failover(view: StoreView, placement: VolumePlacement) -> str:
     if wait.awaited_node:
         return f", and will fail over once {describe_nodes(view, (wait.awaited_node,))} has stayed connected"
     if wait.promising_node:
-        return f", and will fail over once {describe_promise_end(view, placement, wait.promising_node)}"
+        return f", and will fail over {describe_promise_end(view, placement, wait.promising_node)}"
 
     seconds = wait.timeout // SECOND
     if has_replica(view, placement):
@@ -434,9 +434,7 @@ def _describe_left_behind_volume(view: StoreView, placement: VolumePlacement) ->
 
 def describe_promise_end(view: StoreView, placement: VolumePlacement, node_id: str) -> str:
     seconds = placement.states.get(node_id, VolumeState()).promise_seconds
-    return (
-        f"the promise of {describe_nodes(view, (node_id,))} not to take over has expired, which takes up to {seconds}s"
-    )
+    return f"within {seconds}s, when the promise of {describe_nodes(view, (node_id,))} not to take over expires"
 
 
 def describe_requested_failover(view: StoreView, request: FailoverRequest) -> str:
