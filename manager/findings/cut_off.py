@@ -10,7 +10,7 @@ from common.model.volume_placement import FAILOVER_NEVER
 from common.protocol.checkup import ERROR, WARNING
 from manager.findings.finding import Finding, Kind
 from manager.state.lookup import node_name
-from manager.state.services.silent_tasks import find_silent_tasks, is_live_task
+from manager.state.tasks.silent_tasks import find_silent_tasks, is_live_task
 from manager.state.volumes.volumes import (
     explain_volume_pinning,
     find_chosen_node,

@@ -18,7 +18,6 @@ from manager.state.lookup import node_name, redact_if_hidden
 from manager.state.previews.preview_routes import describe_route_conflict
 from manager.state.previews.previews import find_preview_group
 from manager.state.services.health import ServiceHealth
-from manager.state.services.silent_tasks import is_on_silent_node
 from manager.state.stack_policy import (
     owner_policy,
 )
@@ -35,6 +34,7 @@ from manager.state.status.problems import (
 )
 from manager.state.status.request_failures import find_request_problem
 from manager.state.tasks.scale import wakes_on_request
+from manager.state.tasks.silent_tasks import is_on_silent_node
 from manager.state.tasks.slots import desired_replicas, reported_task_status, should_task_run
 from manager.state.web.certificate_budget import find_budget_wait
 from manager.state.web.web_certificates import find_serving_certificate, is_from_previous_ca

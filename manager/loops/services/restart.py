@@ -39,13 +39,13 @@ from manager.scheduling.scheduler.evacuation import must_evacuate_task
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD, find_booting_dependency
 from manager.state.services.dependencies import is_update_in_progress
 from manager.state.services.disruption import is_running_healthy
-from manager.state.services.silent_tasks import is_on_silent_node
 from manager.state.services.stable_version import runs_fallback_version
 from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
 from manager.state.tasks.runs import active_job_runs
+from manager.state.tasks.silent_tasks import is_on_silent_node
 from manager.state.tasks.slots import (
     EXITED_STATES,
     IdGenerator,

@@ -27,11 +27,11 @@ from manager.state.services.dependencies import (
 )
 from manager.state.services.disruption import describe_sibling_task_wait, find_disruption_blocker, is_task_stuck
 from manager.state.services.port_conflicts import check_port_reachability
-from manager.state.services.silent_tasks import find_silent_tasks, has_reachable_successor
 from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.tasks.runs import active_job_runs, last_run_error
+from manager.state.tasks.silent_tasks import find_silent_tasks, has_reachable_successor
 from manager.state.tasks.slots import (
     FAILURE_STATES,
     awaits_dependencies,

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import msgspec
 
 from common.model import Service, Task
-from manager.state.services.silent_tasks import find_silent_tasks
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.runs import awaits_first_run
+from manager.state.tasks.silent_tasks import find_silent_tasks
 from manager.state.tasks.slots import (
     current_job_iteration,
     is_job,
