@@ -18,6 +18,7 @@ from tests.harness.servers import dependency_wheels
 from tests.harness.upgrades import extract_release
 from tests.harness.wait import until
 from tests.release.distributions import debian
+from tests.released.freeze import COMMITS
 
 CGROUP = f"/shoal-distribution-upgrade-{os.getpid()}"
 SERVE = ("sh", "-c", "mkdir -p /www; echo ok >/www/index.html; exec httpd -f -p 80 -h /www")
@@ -169,10 +170,14 @@ def test_site_survives_the_upgrade_from_debian_12_to_13(root: Path) -> None:
 
 
 def test_upgrade_from_0_6_0_moves_to_the_versioned_python_and_restarts_no_task(root: Path, tmp_path: Path) -> None:
-    extract_release("8e72853b", tmp_path / "release")
+    versions = list(COMMITS)
+    oldest, *later = versions[versions.index("0.6.0") :]
+    for version in (oldest, *later):
+        extract_release(COMMITS[version], tmp_path / version)
+
     interpreter = root / "opt/shoal/current/bin/python3"
     with booted(root) as client:
-        client.shoal("cluster", "create", f"root@{Host.address}", source=tmp_path / "release")
+        client.shoal("cluster", "create", f"root@{Host.address}", source=tmp_path / oldest)
         client.deploy_site()
         assert interpreter.readlink() == Path("/usr/bin/python3")
         assert manage_packages(root, "apt-mark showmanual python3.11") == ""
@@ -180,6 +185,8 @@ def test_upgrade_from_0_6_0_moves_to_the_versioned_python_and_restarts_no_task(r
         inspect = ("inspect", "--format", "{{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}", container)
         state = client.shoal(*inspect)
 
+        for version in later:  # an upgrade cannot skip a minor version
+            client.shoal("cluster", "upgrade", source=tmp_path / version)
         client.shoal("cluster", "upgrade")
         assert interpreter.readlink() == Path("/usr/bin/python3.11")
         assert manage_packages(root, "apt-mark showmanual python3.11") == "python3.11\n"
