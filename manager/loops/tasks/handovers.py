@@ -2,7 +2,8 @@
 
 1. While the node is down, the successor stays once it is ready.
 2. While the manager may be the one cut off, both keep running.
-3. If the node returns first, the original stays, unless it is unhealthy. The successor is withdrawn.
+3. If the node returns first, the original stays, and the successor is withdrawn. The successor stays instead if the original is
+   unhealthy, or is stateless and did not start first.
 
 A node that returns from a power failure needs a moment to report its dead tasks. A stateless successor that has started therefore
 keeps running for STATUS_REPORT_PERIOD. Any other is withdrawn immediately, because it may write to the original's data.
@@ -38,11 +39,13 @@ def settle_handover(view: StoreView, service: Service, original: Task, key: str)
     successors = _list_successors(view, original)
     live = [task for task in successors if should_task_run(task)]
     report_deadline = pending_deadline(original.updated_at, STATUS_REPORT_PERIOD, view.now)
-    if report_deadline and is_stateless(view, service, original) and any(map(has_task_started, live)):
+    can_overlap = is_stateless(view, service, original)
+    if report_deadline and can_overlap and any(map(has_task_started, live)):
         yield Requeue(key, report_deadline)
         return
 
-    if any(_supersedes(successor, original) for successor in live):
+    is_behind = can_overlap and any(_has_head_start(successor, original) for successor in live)
+    if is_behind or any(_supersedes(successor, original) for successor in live):
         yield shut_down_task(original, StopReason.NODE_DOWN)
         return
     yield PutObject(replace(original, awaits_successor=False))
@@ -83,6 +86,15 @@ def _supersedes(successor: Task, original: Task) -> bool:
     if successor.desired_state is TaskState.COMPLETE and successor.status.state is TaskState.COMPLETE:
         return True
     return original.status.state is not TaskState.RUNNING and _is_ready(successor, original)
+
+
+def _has_head_start(successor: Task, original: Task) -> bool:
+    """Return whether the successor is starting, and will be ready first. The original may have been assigned to a node that was off."""
+    if successor.status.state is not TaskState.STARTING:
+        return False
+    if original.status.state is TaskState.STARTING:
+        return successor.status.timestamp < original.status.timestamp
+    return not has_task_started(original)
 
 
 def _is_unhealthy(task: Task) -> bool:
