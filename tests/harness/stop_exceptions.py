@@ -6,7 +6,7 @@ harm that is worse than the stop. Only fencing may stop a task that nothing repl
 
 No row covers these:
 
-* A job on a node that returns within NODE_WAIT.
+* A scheduled or one-off run without retries, on a node that returns within NODE_WAIT. Any other job is a task like the rest.
 * The tasks on the workers of an only manager that loses its address, or loses several workers together, for less than NODE_WAIT.
 * A database on the worker of an only manager that reboots cleanly, or whose disk stalls or is full.
 
@@ -46,13 +46,13 @@ class Exemption(NamedTuple):
 class StopException(Exemption, Enum):
     DEAD_HOST = Exemption(
         when=f"the leader gets no answer at all from a host for {DEAD_HOST_GRACE_PERIOD:.0f} seconds, while the managers have a quorum",
-        action="its stateless tasks get successors, and each stops once its successor is running and healthy",
+        action="its tasks that can run elsewhere get successors, and each stops once its successor is running and healthy",
         replacement=Replacement.RUNNING,
         prevents="an outage that lasts until a dead server is repaired",
     )
     SILENT_NODE = Exemption(
         when=f"a host answers, but the leader receives no heartbeat from it for {SILENT_NODE_GRACE_PERIOD:.0f} seconds",
-        action="its stateless tasks get successors, and each stops once its successor is running and healthy",
+        action="its tasks that can run elsewhere get successors, and each stops once its successor is running and healthy",
         replacement=Replacement.RUNNING,
         prevents="tasks that nothing restarts, updates or removes from the load balancers",
     )

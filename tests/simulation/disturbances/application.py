@@ -1,17 +1,26 @@
-"""Defines the application: a site, a long job and a replicated store. A deploy also runs a short job, such as a migration."""
+"""Defines the application: a site, a replicated store and two long jobs. A deploy also runs a short job, such as a migration.
+
+Each service is a stack of its own, so that the failure of one does not mask a wrong status of another.
+"""
 
 from hashlib import sha256
 
-from common.compose.names import COMPOSE_MODE_LABEL
+from msgspec.structs import replace
+
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.model import ContainerSpec, ServiceMode, ServiceSpec, TaskSpec
-from common.model.service import Replicated, ReplicatedJob, TaskRestartPolicy
+from common.model.service import Replicated, ReplicatedJob, Schedule, TaskRestartPolicy
 from common.model.shared import Mount, VolumeOptions
 
 SITE = "site"
-JOB = "job"
+JOB = "job"  # may start again elsewhere if it loses its node
+REPORT = "report"  # is scheduled and has no retries, so none of its runs may start twice
 STORE = "store"
 MIGRATION = "migration"
+LONG_JOBS = (JOB, REPORT)
+SERVICES = (SITE, STORE, *LONG_JOBS, MIGRATION)
 VOLUME = "data"
+NEVER_DUE = Schedule(cron="0 0 1 7 *")  # the tester starts the runs
 
 
 def image_name(repository: str, version: int) -> str:
@@ -22,14 +31,19 @@ def image_name(repository: str, version: int) -> str:
 class Application:
     """Builds the specs of `shoal up` if `is_project` is set, and otherwise those of Swarm's commands."""
 
-    def __init__(self, site_replicas: int, *, is_project: bool) -> None:
+    def __init__(self, site_replicas: int, site_start_time: float, *, is_project: bool) -> None:
         self.site_replicas = site_replicas
         self.version = 1
+        self._site_start_time = site_start_time
         self._labels = {COMPOSE_MODE_LABEL: ""} if is_project else {}
 
     @property
     def site_image(self) -> str:
         return image_name(SITE, self.version)
+
+    def start_time(self, service_id: str) -> float:
+        """Return the seconds from the start of the service's process until it is healthy."""
+        return self._site_start_time if service_id == SITE else 0.0
 
     def site(self) -> ServiceSpec:
         mode = ServiceMode(replicated=Replicated(replicas=self.site_replicas))
@@ -43,9 +57,11 @@ class Application:
 
     def job(self, name: str) -> ServiceSpec:
         container = ContainerSpec(image=image_name(name, 1))
-        return self._build_spec(name, container, ServiceMode(replicated_job=ReplicatedJob()), "none")
+        spec = self._build_spec(name, container, ServiceMode(replicated_job=ReplicatedJob()), "none")
+        return replace(spec, schedule=NEVER_DUE) if name == REPORT else spec
 
     def _build_spec(self, name: str, container: ContainerSpec, mode: ServiceMode, restart: str) -> ServiceSpec:
         policy = TaskRestartPolicy(condition=restart)
         template = TaskSpec(container_spec=container, runtime="container", restart_policy=policy)
-        return ServiceSpec(name=name, labels=self._labels, task_template=template, mode=mode)
+        labels = {**self._labels, STACK_LABEL: name}
+        return ServiceSpec(name=name, labels=labels, task_template=template, mode=mode)

@@ -124,6 +124,9 @@ class MemberLog:
         except TimeoutError:
             raise Unavailable("the cluster has no quorum") from None
 
+    async def check_available(self, timeout: float) -> None:
+        await self.barrier()
+
     def is_leader(self) -> bool:
         return self._consensus.leader is self
 

@@ -13,6 +13,7 @@ from common.text.image_reference import ImageReference, parse_reference
 from manager.api.images.accepted_images import find_accepted_digest, put_accepted_image
 from manager.store.base import Store
 from manager.store.retry import commit_with_retry
+from tests.simulation.disturbances.application import SERVICES
 from worker.host.registry_errors import RegistryError, pull_error
 from worker.images.distribution.credentials import ANONYMOUS, RegistryCredentials
 from worker.images.distribution.origin import ImagePullSource
@@ -64,7 +65,7 @@ class NodeImages:
     def find(self, name: str) -> Any:
         if not self._registry.has_image(self._host, name):
             raise NotFound(f"No such image: {name}")
-        return SimpleNamespace(id=name)
+        return SimpleNamespace(id=name, record=SimpleNamespace(authorized_stacks=SERVICES))
 
     def repository_digests(self, reference: ImageReference) -> frozenset[str]:
         return frozenset([reference.digest] if self._registry.has_image(self._host, str(reference)) else [])

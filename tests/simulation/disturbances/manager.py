@@ -4,9 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, cast
 
+import msgspec
+
 from common.errors import ShoalError, Unavailable
+from common.responses.status import StatusJson
+from manager.api.status.status import StatusApi
+from manager.context import Context
 from manager.dispatcher.dispatcher import Dispatcher
 from manager.dispatcher.failure_detection import LocalManager
 from manager.dispatcher.remote.managers import LeaderHeartbeatAck, NoRemoteManagers
@@ -40,6 +46,7 @@ class Manager:
             clock=loop.time,
             probe_host=partial(network.probe, process.host),
             manager=LocalManager(process.host),
+            is_address_missing=lambda: process.host in network.without_address,
         )
         loops = create_control_loops(
             heartbeat_age=self.dispatcher.heartbeat_age,
@@ -48,6 +55,14 @@ class Manager:
         )
         process.spawn(self.dispatcher.run())
         process.spawn(ControlLoopDriver(self.store, loops).run())
+
+    async def request_status(self, stack: str) -> StatusJson:
+        """Call the endpoint behind `shoal status`."""
+        vault: Any = SimpleNamespace(unseal_secret=lambda secret: secret)
+        group: Any = SimpleNamespace(votes=True)
+        context = Context(self.store, self.dispatcher, vault, group, self.process.host, address_pools=())
+        response: Any = await StatusApi(context).status(cast(Any, SimpleNamespace(query={"stack": stack})))
+        return cast(StatusJson, msgspec.json.decode(response.body))
 
     def accept(self, socket: WebSocket, client_address: str) -> None:
         """`client_address` is empty for the local daemon."""

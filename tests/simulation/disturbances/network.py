@@ -26,6 +26,8 @@ def host_of(address: str) -> str:
 
 class Network:
     def __init__(self) -> None:
+        self.powered_off: set[str] = set()
+        self.without_address: set[str] = set()
         self._cut: set[tuple[str, str]] = set()
 
     def cut(self, one: str, other: str) -> None:
@@ -35,7 +37,7 @@ class Network:
         self._cut -= {(one, other), (other, one)}
 
     def is_linked(self, one: str, other: str) -> bool:
-        return (one, other) not in self._cut
+        return (one, other) not in self._cut and one not in self.powered_off and other not in self.powered_off
 
     async def probe(self, source: str, address: str) -> bool:
         """Stand in for `is_host_reachable`."""

@@ -1,19 +1,24 @@
-"""Judges what happens to the application. Left alone, it would have kept running, so every stop needs an exception."""
+"""Judges what happens to the application. Left alone, it would have kept running, so every stop needs an exception.
+
+deadlines.py has the opposite checks, for failures that the application does not survive on its own.
+"""
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
+from contextvars import Context
 
 from common.model import Node, Task, VolumePlacement
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import ObjectChange
 from manager.store.store import StoreStateMachine
 from manager.store.view import LiveStoreView
-from tests.harness.stop_exceptions import StopException
+from tests.harness.stop_exceptions import RECOVERY_DEADLINE, Replacement, StopException
 from tests.harness.store_invariants import find_transition_violations
-from tests.simulation.disturbances.application import JOB, SITE, STORE, Application
-from tests.simulation.disturbances.containers import Container, Runtime
+from tests.simulation.disturbances.application import LONG_JOBS, REPORT, SITE, STORE, Application
+from tests.simulation.disturbances.containers import Container, Runtime, Slot
 from tests.simulation.disturbances.images import Registry
 from tests.simulation.disturbances.processes import ProcessLoop
 from tests.simulation.sequences.target import Violation
@@ -21,14 +26,21 @@ from tests.simulation.sequences.target import Violation
 INVARIANTS = (
     "no-healthy-task-stops",
     "no-job-dies",
+    "no-run-starts-twice",
     "nothing-fails-over",
     "no-write-is-lost",
+    "stopped-task-is-replaced",
+    "service-is-back-in-time",
+    "store-fails-over-in-time",
+    "status-reports-outage",
     "deploy-works",
     "drain-completes",
     "cluster-recovers",
 )
 MAX_REPLICA_LAG = 15.0  # seconds of writes before a cut that a failover may lose
 MAX_FREEZE_DELAY = 8.0  # seconds after a cut in which a store may still acknowledge writes
+
+SILENCE_EXCEPTIONS = (StopException.DEAD_HOST, StopException.SILENT_NODE, StopException.HUNG_DISK)
 
 APPLIED: Counter[str] = Counter()  # how often each disturbance, invariant and exception applied
 
@@ -46,6 +58,10 @@ class Oracle:
         log: Callable[[str], None],
     ) -> None:
         self.write_times: list[float] = []  # of all writes that the store has acknowledged
+        self.last_writer = ""  # the host of the last of them
+        self.shutting_down: set[str] = set()  # the hosts whose tasks would stop anyway
+        self.cleanly_stopped: set[str] = set()  # the hosts whose failover may lose nothing in this step
+        self.unsynced_since = math.inf  # when the replica's host went off, if no sync has followed in this step
         self._loop = loop
         self._application = application
         self._runtimes = runtimes
@@ -54,6 +70,8 @@ class Oracle:
         self._log = log
         self._granted: dict[tuple[str, StopException], float] = {}  # the time of the grant
         self._judged: set[str] = set()  # the IDs of the tasks whose stop is permitted
+        self._started_runs: set[Slot] = set()
+        self._last_healthy: dict[Slot, Container] = {}
         self._expendable = (0.0, 0.0)  # the period whose writes the last failover may have lost
 
     def require(self, condition: object, invariant: str, detail: str) -> None:
@@ -68,13 +86,15 @@ class Oracle:
     def end_step(self) -> None:
         """Count the invariants that the observers below have enforced throughout the step."""
         self._granted.clear()
+        self.cleanly_stopped.clear()
+        self.unsynced_since = math.inf
         APPLIED.update(("no-healthy-task-stops", "no-job-dies", "nothing-fails-over"))
 
-    def _use_exception(self, host: str, candidates: Iterable[StopException]) -> bool:
+    def _use_exception(self, host: str, candidates: Iterable[StopException]) -> StopException | None:
         exception = next((each for each in candidates if (host, each) in self._granted), None)
         if exception is not None:
             APPLIED[exception.name] += 1
-        return exception is not None
+        return exception
 
     # -- the managers' decisions
 
@@ -105,12 +125,27 @@ class Oracle:
     def _on_new_primary(self, before: VolumePlacement, after: VolumePlacement) -> None:
         detail = f"the primary changed from {before.primary} to {after.primary}"
         self._log(detail)
+        if before.closed and before.primary in self.shutting_down:
+            return
+
         exception = StopException.DRAIN if before.closed else StopException.FAILOVER
         self.require(self._use_exception(before.primary, [exception]), "nothing-fails-over", detail)
-        if cut_at := self._granted.get((before.primary, StopException.FAILOVER)):
-            self._expendable = (cut_at - MAX_REPLICA_LAG, cut_at + MAX_FREEZE_DELAY)
+        cut_at = self._granted.get((before.primary, StopException.FAILOVER))
+        if cut_at and not before.closed and before.primary not in self.cleanly_stopped:
+            self._expendable = (min(cut_at, self.unsynced_since) - MAX_REPLICA_LAG, cut_at + MAX_FREEZE_DELAY)
 
     # -- containers
+
+    def on_container_start(self, container: Container) -> None:
+        detail = f"{container.service_id} starts on {container.runtime.host}"
+        self._log(detail)
+        if container.service_id == REPORT:
+            is_first = container.slot not in self._started_runs
+            self.require(is_first, "no-run-starts-twice", f"{detail}, although that run has started before")
+            self._started_runs.add(container.slot)
+
+    def on_container_healthy(self, container: Container) -> None:
+        self._last_healthy[container.slot] = container
 
     def on_container_stop(self, container: Container, cause: str) -> None:
         if container.id in self._judged:
@@ -119,22 +154,68 @@ class Oracle:
         host = container.runtime.host
         detail = f"{container.service_id} on {host} was stopped by {cause}"
         self._log(detail)
+        if self._needs_no_exception(container):
+            return
+
+        exception = self._use_exception(host, self._list_applicable_exceptions(container))
+        if not self._find_stand_ins(container):
+            detail += ", and nothing runs in its place"
+        invariant = "no-job-dies" if container.service_id in LONG_JOBS else "no-healthy-task-stops"
+        self.require(exception, invariant, detail)
+        if exception is not None and exception.replacement is Replacement.FOLLOWS:
+            deadline = RECOVERY_DEADLINE + self._application.start_time(container.service_id)
+            self._loop.call_later(deadline, self._require_replacement, container, detail, context=Context())
+
+    def _needs_no_exception(self, container: Container) -> bool:
+        host = container.runtime.host
         if container.service_id == SITE and container.image != self._application.site_image:
-            return  # a deploy replaces it
+            return True  # a deploy replaces it
+        if host in self.shutting_down:
+            return True
 
-        is_store = container.service_id == STORE
-        candidates = [StopException.FAILOVER, StopException.FENCING] if is_store else [StopException.DEAD_HOST]
-        if self._is_image_missing_elsewhere(container):
-            detail += ", and no other active node has its image"
-        else:
-            candidates.append(StopException.DRAIN)
-        invariant = "no-job-dies" if container.service_id == JOB else "no-healthy-task-stops"
-        self.require(self._use_exception(host, candidates), invariant, detail)
+        was_silent = any((host, each) in self._granted for each in SILENCE_EXCEPTIONS)
+        has_successor = any(other.task_created_at > container.task_created_at for other in self._find_peers(container))
+        return was_silent and has_successor and not container.is_healthy
 
-    def _is_image_missing_elsewhere(self, container: Container) -> bool:
+    def _list_applicable_exceptions(self, container: Container) -> list[StopException]:
+        """Return the exceptions whose replacement exists, or can follow. None applies to a run without retries."""
+        if container.service_id == REPORT:
+            return []
+
+        exceptions = []
+        stand_ins = self._find_stand_ins(container)
+        if container.service_id == STORE:
+            exceptions.append(StopException.FAILOVER)
+        elif stand_ins:
+            is_successor = any(other.task_created_at < container.task_created_at for other in stand_ins)
+            exceptions += [StopException.WITHDRAWAL] if is_successor else SILENCE_EXCEPTIONS
+        if self._can_start_elsewhere(container):
+            exceptions.append(StopException.DRAIN)
+        return exceptions
+
+    def _find_peers(self, container: Container) -> list[Container]:
+        """Return the running containers of its slot that nothing is about to stop."""
+        containers = (each for runtime in self._runtimes.values() for each in runtime.running(container.service_id))
+        return [each for each in containers if each.slot == container.slot and each.id not in self._judged]
+
+    def _find_stand_ins(self, container: Container) -> list[Container]:
+        return [each for each in self._find_peers(container) if each.is_healthy]
+
+    def _require_replacement(self, container: Container, detail: str) -> None:
+        is_replaced = self._last_healthy.get(container.slot, container) is not container
+        self.require(is_replaced, "stopped-task-is-replaced", f"{detail} by its deadline")
+
+    def _can_start_elsewhere(self, container: Container) -> bool:
         active = (node.id for node in self._view().all(Node) if node.spec.availability == "active")
-        others = [host for host in active if host != container.runtime.host]
-        return bool(others) and not any(self._registry.has_image(host, container.image) for host in others)
+        others = (host for host in active if host != container.runtime.host)
+        return any(self._registry.has_image(host, container.image) for host in others)
+
+    def on_fencing(self, container: Container, cause: str) -> None:
+        host = container.runtime.host
+        detail = f"{container.service_id} on {host} was stopped by {cause}"
+        self._log(detail)
+        if container.id not in self._judged:
+            self.require(self._use_exception(host, [StopException.FENCING]), "no-healthy-task-stops", detail)
 
     def on_freeze(self, container: Container) -> None:
         host = container.runtime.host
@@ -149,5 +230,6 @@ class Oracle:
         start, end = self._expendable
         lost = [at for at in self.write_times[head + 1 :] if not start <= at <= end]
         self.require(not lost, "no-write-is-lost", f"the store on {host} lacks {len(lost)} acknowledged writes")
+        self.last_writer = host
         self.write_times.append(self._loop.now)
         return len(self.write_times) - 1

@@ -8,12 +8,17 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import count
-from typing import Any
+from typing import Any, TypeVar
+
+from common.errors import ShoalError
+
+T = TypeVar("T")
 
 BOOT_TIME = datetime(2026, 1, 1, tzinfo=UTC)
 UPTIME_AT_START = 1000.0  # seconds
@@ -63,6 +68,15 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
     def wall_time(self) -> datetime:
         return _to_wall_time(self.now)
+
+    @contextmanager
+    def exact_timing(self) -> Iterator[None]:
+        poll_interval = self._poll_interval
+        self._poll_interval = 0.0
+        try:
+            yield
+        finally:
+            self._poll_interval = poll_interval
 
     def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> Any:
         handle = _Handle(callback, args, context)
@@ -165,12 +179,30 @@ class Process:
         self._loop = loop
         self._tasks: list[asyncio.Task[None]] = []
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         context = Context()
         context.run(_PROCESS.set, self)
         task = self._loop.create_task(work, context=context)
         self._tasks.append(task)
         task.add_done_callback(self._on_task_done)
+        return task
+
+    async def call(self, handle: Callable[[], Awaitable[T]]) -> T:
+        """Handle another process's request, which continues even if that one gives up. It hangs if this one is killed."""
+        response: asyncio.Future[T] = self._loop.create_future()
+
+        async def respond() -> None:
+            try:
+                result = await handle()
+            except ShoalError as error:
+                if not response.done():
+                    response.set_exception(error)
+            else:
+                if not response.done():
+                    response.set_result(result)
+
+        self.spawn(respond())
+        return await response
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.remove(task)

@@ -13,7 +13,7 @@ from tests.simulation.disturbances.processes import UPTIME_AT_START, ProcessLoop
 from tests.simulation.disturbances.steps import Steps
 from tests.simulation.disturbances.world import World
 
-CLUSTER_DEFAULTS = "servers=3 managers=1 style=up sites=2 store=node1 job=node1 poll=0 seed=0"
+CLUSTER_DEFAULTS = "servers=3 managers=1 style=up sites=2 start=0 store=node1 job=node1 poll=0 seed=0"
 
 
 def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: None) -> None:
@@ -21,7 +21,7 @@ def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: No
     _, *settings = steps[0].split()
     options = dict(setting.split("=") for setting in (*CLUSTER_DEFAULTS.split(), *settings))
     hosts = [f"node{number}" for number in range(1, int(options["servers"]) + 1)]
-    application = Application(int(options["sites"]), is_project=options["style"] == "up")
+    application = Application(int(options["sites"]), float(options["start"]), is_project=options["style"] == "up")
     generator = random.Random(int(options["seed"]))
     loop = ProcessLoop(float(options["poll"]))
 
@@ -41,6 +41,7 @@ def run_steps(steps: Sequence[str], log: Callable[[str], None] = lambda text: No
         TemporaryDirectory() as directory,
         patch("common.ids.secrets", SimpleNamespace(token_bytes=generator.randbytes, choice=generator.choice)),
         patch("worker.agent.session.dialer.random", generator),
+        patch("worker.agent.shutdown.is_host_shutting_down", lambda: True),
         simulated_kernel(lambda lease_directory: world.runtimes[lease_directory.parent.name]),
     ):
         world = World(loop, generator, Path(directory), hosts, application, log_event)

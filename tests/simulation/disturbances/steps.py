@@ -4,35 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 
 from common.disk_settings import parse_disk_amount
-from common.model import Node, Service, Task, TaskState
+from common.model import Task
 from common.settings import DaemonSettings
-from manager.state.tasks.slots import should_task_run
-from tests.harness.stop_exceptions import (
-    DEAD_HOST_GRACE_PERIOD,
-    FAILOVER_AFTER,
-    FENCE_AFTER,
-    FREEZE_AFTER,
-    StopException,
-)
-from tests.harness.store_invariants import find_invariant_violations
-from tests.simulation.disturbances.application import JOB, MIGRATION, SITE, STORE
+from tests.harness.stop_exceptions import StopException
+from tests.simulation.disturbances.application import LONG_JOBS, MIGRATION, STORE
+from tests.simulation.disturbances.convergence import Convergence
+from tests.simulation.disturbances.deadlines import DeadlineMonitor
+from tests.simulation.disturbances.grants import Grants
 from tests.simulation.disturbances.oracle import APPLIED
 from tests.simulation.disturbances.processes import Process
 from tests.simulation.disturbances.world import World
 from worker.disk.pressure import has_disk_pressure
-from worker.storage.replication.schedule import SYNC_INTERVAL
 
-POLL_INTERVAL = 1.0  # seconds
-TIMEOUT = 180.0  # seconds for a deploy, a drain or a recovery
 BLOCKED_DRAIN_TIME = 20.0  # seconds for which a drain that cannot get its image is watched
-# Silence starts up to a heartbeat and a probe before a cut. It ends once the node has dialed again, or TCP has retransmitted.
-SILENCE_BEFORE_CUT = 2.0  # seconds
-SILENCE_AFTER_CUT = 5.0  # seconds
-MAX_ELECTION_TIME = 2.0  # seconds
+EXACT = "exact"  # as its last word, runs a step with `poll=0`
+EXACT_TIMING_DELAY = 1.0  # seconds until all stretched timers have fired
+DEPLOYING_STEPS = ("deploy", "low-disk", "fail-registry")  # these replace the site's tasks on purpose
+PROMISE_RELEASE_TIME = 1.0  # seconds after its reconnection in which a primary gives up a promise
 REGISTRY_STATUSES = {"denies": 401, "forgets": 404}
 LOW_DISK = os.statvfs_result((4096, 4096, 10_000_000, 475_000, 475_000, 2_500_000, 2_000_000, 2_000_000, 0, 255))
 
@@ -41,24 +34,36 @@ class Steps:
     def __init__(self, world: World) -> None:
         self._world = world
         self._oracle = world.oracle
+        self._convergence = Convergence(world)
+        self._deadlines = DeadlineMonitor(world)
+        self._grants = Grants(world)
 
     async def install(self, managers: Sequence[str], store_host: str, job_host: str) -> None:
         world = self._world
-        await world.boot(managers)
-        await self._wait_until("cluster-recovers", self._explain_unready_node)
+        await world.create_cluster(managers)
+        await self._convergence.wait_until("cluster-recovers", self._convergence.explain_unready_node)
         async with self._scheduling_only_on(store_host):
             await world.apply_spec(world.application.store())
-            await self._wait_until("deploy-works", lambda: self._explain_unscheduled(STORE))
+            await self._convergence.wait_until("deploy-works", lambda: self._convergence.explain_unscheduled(STORE))
         async with self._scheduling_only_on(job_host):
-            await world.run_job(JOB)
-            await self._wait_until("deploy-works", lambda: self._explain_unscheduled(JOB))
+            for name in LONG_JOBS:
+                await world.run_job(name)
+                await self._convergence.wait_until("deploy-works", partial(self._convergence.explain_unscheduled, name))
         await world.apply_spec(world.application.site())
-        await self._recover()
+        await self._convergence.wait_for_recovery()
+        world.outside.spawn(self._deadlines.run())
 
     async def perform(self, step: str) -> None:
         name, *arguments = step.split()
+        if arguments[-1:] == [EXACT]:
+            with self._world.loop.exact_timing():
+                await asyncio.sleep(EXACT_TIMING_DELAY)
+                await self.perform(step.removesuffix(EXACT))
+            return
+
+        self._deadlines.start_step(is_watched=name not in DEPLOYING_STEPS)
         await getattr(self, f"do_{name.replace('-', '_')}")(*arguments)
-        await self._recover()
+        await self._convergence.wait_for_recovery()
         APPLIED[name] += 1
         self._oracle.end_step()
 
@@ -78,10 +83,11 @@ class Steps:
         self._world.consensus.refresh()
 
     async def do_stall_disk(self, host: str, seconds: str) -> None:
-        self._world.disks[host].clear()
+        self._grants.grant_for_disk_stall(host, float(seconds))
+        self._world.disks[host].stall()
         self._world.consensus.refresh()
         await asyncio.sleep(float(seconds))
-        self._world.disks[host].set()
+        self._world.disks[host].resume()
         self._world.consensus.refresh()
 
     async def do_stop_managers(self, hosts: str, seconds: str, order: str, gap: str) -> None:
@@ -98,11 +104,23 @@ class Steps:
         for host in hosts.split(","):
             world.start_manager(host)
 
+    async def do_cut(self, host: str, seconds: str, order: str, gap: str) -> None:
+        """Cut the host off, although it keeps its address. It then reaches the others again in `order`, `gap` seconds apart."""
+        durations = _stagger(order, seconds, gap)
+        self._grants.grant_for_cut(host, durations, keeps_address=True)
+        await self._cut_links(host, durations)
+
     async def do_lose_address(self, host: str, seconds: str, order: str, gap: str) -> None:
-        """Cut the host off. It then reaches the other hosts again in `order`, `gap` seconds apart."""
+        """Act like `cut`, but take the address off the host's interface until the first link returns."""
         world = self._world
-        durations = {other: float(seconds) + position * float(gap) for position, other in enumerate(order.split(","))}
-        self._grant_for_cut(host, durations)
+        durations = _stagger(order, seconds, gap)
+        self._grants.grant_for_cut(host, durations, keeps_address=False)
+        world.network.without_address.add(host)
+        world.loop.call_later(float(seconds), world.network.without_address.remove, host)
+        await self._cut_links(host, durations)
+
+    async def _cut_links(self, host: str, durations: Mapping[str, float]) -> None:
+        world = self._world
         for other in durations:
             world.network.cut(host, other)
         world.consensus.refresh()
@@ -113,45 +131,58 @@ class Steps:
             world.network.restore(host, other)
             world.consensus.refresh()
 
-    def _grant_for_lasting_leader(self, host: str, durations: dict[str, float]) -> None:
-        """A leader that regains its quorum before an election cannot tell the hosts that it still misses from dead ones."""
-        leader = self._world.consensus.leader
-        if leader is None or leader.host != host or min(durations.values()) > MAX_ELECTION_TIME:
-            return
-        missed = (
-            other for other, seconds in durations.items() if SILENCE_BEFORE_CUT + seconds >= DEAD_HOST_GRACE_PERIOD
-        )
-        self._oracle.grant(StopException.DEAD_HOST, [*missed])
+    async def do_kill(self, hosts: str, seconds: str, gap: str) -> None:
+        """Cut the power of the hosts together. They then boot in the given order, `gap` seconds apart."""
+        world = self._world
+        durations = _stagger(hosts, seconds, gap)
+        self._grants.grant_for_power_failure(durations)
+        for host in durations:
+            world.power_off(host)
 
-    def _grant_for_cut(self, host: str, durations: dict[str, float]) -> None:
-        """Grant the exceptions for cutting `host` off from each other host for so many seconds."""
-        managers = [*self._world.managers]
-        if managers == [host]:
-            silences = durations
-        else:
-            to_managers = [seconds for other, seconds in durations.items() if other in managers]
-            silences = {host: max(to_managers)}
-            self._grant_for_lasting_leader(host, durations)
+        killed_at = world.loop.now
+        for host, duration in durations.items():
+            await asyncio.sleep(killed_at + duration - world.loop.now)
+            world.boot(host)
 
-        placement = self._world.placement
-        assert placement is not None
-        is_split = host in (placement.primary, *placement.replicas)
-        # An only manager suspects its own network if it loses several hosts. It cannot if they return one by one.
-        total_silence = min(silences.values())
-        is_noticed = len(silences) > 1 and total_silence >= DEAD_HOST_GRACE_PERIOD / 2
-        suspected_for = total_silence if is_noticed else 0
-        for silent, seconds in silences.items():
-            if SILENCE_BEFORE_CUT + seconds - suspected_for >= DEAD_HOST_GRACE_PERIOD:
-                self._oracle.grant(StopException.DEAD_HOST, [silent])
-            needs_promise = silent == placement.primary and host in placement.states  # a leftover replica counts
-            if needs_promise and not is_split and SILENCE_BEFORE_CUT + seconds + SILENCE_AFTER_CUT >= FENCE_AFTER:
-                self._oracle.grant(StopException.FENCING, [silent])
-            if silent != placement.primary or not is_split:
-                continue  # a primary that still reaches its replica gets its lease there
-            if SILENCE_BEFORE_CUT + seconds >= FREEZE_AFTER:
-                self._oracle.grant(StopException.FREEZE, [silent])
-            if SILENCE_BEFORE_CUT + seconds + SILENCE_AFTER_CUT >= FAILOVER_AFTER:
-                self._oracle.grant(StopException.FAILOVER, [silent])
+    async def do_reboot(self, hosts: str, seconds: str, pause: str) -> None:
+        """Reboot the hosts in turn. Each is off for `seconds`, and the next shuts down `pause` seconds after its boot."""
+        for host in hosts.split(","):
+            await self._shut_down(host, float(seconds))
+            self._world.boot(host)
+            await asyncio.sleep(float(pause))
+
+    async def do_reboot_offline(self, host: str, seconds: str, offline: str) -> None:
+        """Reboot the host, whose links come up `offline` seconds after its processes."""
+        others = [other for other in self._world.hosts if other != host]
+        await self._shut_down(host, float(seconds), float(offline))
+        durations = dict.fromkeys(others, float(offline))
+        self._grants.grant_for_offline_boot(host, durations)
+        self._world.boot(host)
+        await self._cut_links(host, durations)
+
+    async def do_reboot_and_kill(self, host: str, seconds: str, pause: str, victim: str, dead: str) -> None:
+        """Reboot the host. `pause` seconds after its boot, cut the victim's power for `dead` seconds."""
+        world = self._world
+        started_at = world.loop.now
+        await self.do_reboot(host, seconds, "0")
+        booted_at = world.loop.now
+        with world.loop.exact_timing():
+            await asyncio.sleep(max(float(pause) - PROMISE_RELEASE_TIME, 0))
+            has_reconnected = world.daemons[victim].lease.lease_clock.last_acked_heartbeat > booted_at
+            await asyncio.sleep(booted_at + float(pause) - world.loop.now)
+
+        volume = world.daemons[host].volume
+        if volume.is_replica and not volume.was_contacted:
+            self._oracle.unsynced_since = started_at
+        if volume.is_replica and not has_reconnected and [*world.managers] == [host]:
+            self._deadlines.allow_reboot_promise()
+        await self.do_kill(victim, dead, "0")
+
+    async def _shut_down(self, host: str, seconds: float, offline: float = 0.0) -> None:
+        with self._world.loop.exact_timing():  # a shutdown takes only a few heartbeats
+            await self._world.shut_down(host)
+        self._grants.grant_for_shutdown(host, seconds + offline)
+        await asyncio.sleep(seconds)
 
     async def do_low_disk(self, hosts: str) -> None:
         """Deploy while the hosts have 1.9 of 40 GB free."""
@@ -160,7 +191,7 @@ class Steps:
         assert has_disk_pressure(LOW_DISK, minimum, had_pressure=False)
         for daemon in daemons:
             daemon.has_disk_pressure = True
-        await self._wait_until("cluster-recovers", self._explain_unready_node)
+        await self._convergence.wait_until("cluster-recovers", self._convergence.explain_unready_node)
 
         await self.do_deploy()
         for daemon in daemons:
@@ -182,7 +213,9 @@ class Steps:
             await asyncio.sleep(BLOCKED_DRAIN_TIME)
             world.registry.status = 200
         if can_move:
-            await self._wait_until("drain-completes", lambda: self._explain_incomplete_drain(host))
+            await self._convergence.wait_until(
+                "drain-completes", lambda: self._convergence.explain_incomplete_drain(host)
+            )
 
         world.registry.status = 200
         world.registry.do_peers_share = True
@@ -193,13 +226,15 @@ class Steps:
         world = self._world
         earlier = {task.id for task in world.view().find(Task, "service", MIGRATION)}
         await world.run_job(MIGRATION)
-        await self._wait_until("deploy-works", lambda: self._explain_incomplete_migration(earlier))
+        await self._convergence.wait_until(
+            "deploy-works", lambda: self._convergence.explain_incomplete_migration(earlier)
+        )
         await self._deploy_site()
 
     async def _deploy_site(self) -> None:
         self._world.application.version += 1
         await self._world.apply_spec(self._world.application.site())
-        await self._wait_until("deploy-works", self._explain_incomplete_site)
+        await self._convergence.wait_until("deploy-works", self._convergence.explain_incomplete_site)
 
     @asynccontextmanager
     async def _scheduling_only_on(self, host: str) -> AsyncIterator[None]:
@@ -208,91 +243,7 @@ class Steps:
         yield
         await self._world.set_availability(others, "active")
 
-    # -- waits
 
-    async def _wait_until(self, invariant: str, explain: Callable[[], str]) -> None:
-        """Wait until `explain` no longer returns what is missing."""
-        deadline = self._world.loop.now + TIMEOUT
-        missing = explain()
-        while missing and self._world.loop.now < deadline:
-            await asyncio.sleep(POLL_INTERVAL)
-            missing = explain()
-        self._oracle.require(not missing, invariant, f"after {TIMEOUT:.0f} seconds, {missing}")
-
-    async def _recover(self) -> None:
-        """Wait until the cluster is whole again, so that two disturbances do not add up to a longer one."""
-        world = self._world
-        ended_at = world.loop.now
-
-        def explain() -> str:
-            return self._explain_unready_node() or self._explain_store(ended_at) or self._explain_incomplete_site()
-
-        await self._wait_until("cluster-recovers", explain)
-        if not any(should_task_run(task) for task in world.view().find(Task, "service", JOB)):
-            await world.run_job(JOB)  # the oracle has permitted its death
-        await self._wait_until("cluster-recovers", lambda: self._explain_count(JOB, 1))
-        violations = find_invariant_violations(world.view())
-        assert not violations, violations
-
-    def _explain_unready_node(self) -> str:
-        for node in self._world.view().all(Node):
-            daemon = self._world.daemons[node.id]
-            if node.status.state != "ready" or not daemon.current.is_responsive():
-                return f"{node.id} is not connected"
-            if node.description.disk_pressure != daemon.has_disk_pressure:
-                return f"{node.id} has not reported its disk"
-        return ""
-
-    def _explain_store(self, since: float) -> str:
-        world = self._world
-        placement = world.placement
-        if placement is None or not self._oracle.write_times or self._oracle.write_times[-1] <= since:
-            return "the store acknowledges no write"
-        if len(world.hosts) == 1:
-            return ""
-
-        if world.daemons[placement.primary].lease.lease_clock.last_acked_heartbeat <= since:
-            return "the managers do not renew the primary's lease"
-        heads = (world.daemons[host].volume.data.head for host in placement.replicas if host in placement.states)
-        if placement.move_target or not any(
-            head >= 0 and self._oracle.write_times[head] > since - SYNC_INTERVAL for head in heads
-        ):
-            return "the store has no current replica"
-        return self._explain_count(STORE, 1)
-
-    def _explain_incomplete_site(self) -> str:
-        world = self._world
-        if any(container.image != world.application.site_image for container in world.running(SITE)):
-            return f"the site runs an old version: {self._list_errors(SITE)}"
-        service = world.view().get(Service, SITE)
-        if service and service.update_status and service.update_status.completed_at is None:
-            return f"the site's update is {service.update_status.state}: {self._list_errors(SITE)}"
-        return self._explain_count(SITE, world.application.site_replicas)
-
-    def _explain_count(self, service_id: str, count: int) -> str:
-        tasks = filter(should_task_run, self._world.view().find(Task, "service", service_id))
-        reported = {task.id for task in tasks if task.status.state is TaskState.RUNNING}
-        running = {container.id for container in self._world.running(service_id)}
-        if len(running) == count and running == reported:
-            return ""
-        return f"{service_id} runs {len(running)} of {count} tasks: {self._list_errors(service_id)}"
-
-    def _explain_unscheduled(self, service_id: str) -> str:
-        is_scheduled = any(task.node_id for task in self._world.view().find(Task, "service", service_id))
-        return "" if is_scheduled else f"{service_id} has no node: {self._list_errors(service_id)}"
-
-    def _explain_incomplete_migration(self, earlier: set[str]) -> str:
-        tasks = (task for task in self._world.view().find(Task, "service", MIGRATION) if task.id not in earlier)
-        if any(task.status.state is TaskState.COMPLETE for task in tasks):
-            return ""
-        return f"the migration has not run: {self._list_errors(MIGRATION)}"
-
-    def _explain_incomplete_drain(self, host: str) -> str:
-        for service_id in (SITE, STORE):
-            if self._world.runtimes[host].running(service_id):
-                return f"{service_id} still runs on {host}: {self._list_errors(service_id)}"
-        return self._explain_incomplete_site() or self._explain_count(STORE, 1)
-
-    def _list_errors(self, service_id: str) -> str:
-        errors = {task.status.err for task in self._world.view().find(Task, "service", service_id)}
-        return "; ".join(sorted(errors - {""})) or "no task has an error"
+def _stagger(hosts: str, seconds: str, gap: str) -> dict[str, float]:
+    """Return the duration of each host's outage, in the order of their return."""
+    return {host: float(seconds) + position * float(gap) for position, host in enumerate(hosts.split(","))}

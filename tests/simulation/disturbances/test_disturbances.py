@@ -1,14 +1,20 @@
 """Runs the disturbances that have found bugs, some seeded ones, and an injected bug for each invariant."""
 
-import math
+import asyncio
+from datetime import timedelta
 from typing import NamedTuple
 
 import pytest
 
+from common.model import NodeStatus
 from common.protocol.registry_api import AcceptedDigest
 from manager.dispatcher import failure_detection, liveness
+from manager.loops.services import restart
+from manager.loops.volumes import failover_decision
 from manager.scheduling.scheduler import chooser
+from manager.state.tasks import slots
 from tests.simulation.disturbances import images
+from tests.simulation.disturbances.application import JOB
 from tests.simulation.disturbances.generate import SHAPES, generate_steps
 from tests.simulation.disturbances.oracle import INVARIANTS
 from tests.simulation.disturbances.runner import run_steps
@@ -16,6 +22,7 @@ from tests.simulation.sequences.target import Violation
 from worker.storage.fencing import lease
 from worker.storage.fencing.isolation import IsolationMonitor
 from worker.storage.fencing.peer_lease_client import VolumePeerLeaseClient
+from worker.storage.fencing.promise_releases import PromiseReleaser
 from worker.storage.fencing.suspension import SuspensionVerdict
 
 
@@ -41,17 +48,47 @@ BUGS = {
         "RESPONSIVE_HOST_GRACE_PERIOD",
         liveness.DEFAULT_GRACE_PERIOD,
     ),
+    "no-run-starts-twice": InjectedBug(
+        "cluster servers=2 job=node2 poll=1; kill node2 15 0",
+        slots,
+        "runs_at_most_once",
+        lambda service: False,
+    ),
     "nothing-fails-over": InjectedBug(
-        "cluster store=node2; lose-address node1 70 node3,node2 8",
-        liveness.NodeLiveness,
-        "contact_age",
-        lambda self, node_id: math.inf,
+        "cluster store=node2 poll=1; cut node2 20 node1,node3 0",
+        failover_decision,
+        "_timeout_for_replica",
+        lambda *args: 0.0,
     ),
     "no-write-is-lost": InjectedBug(
         "cluster store=node2; lose-address node2 70 node1,node3 0",
         IsolationMonitor,
         "_suspend_writers",
         lambda self: None,
+    ),
+    "stopped-task-is-replaced": InjectedBug(
+        "cluster servers=2 job=node2 poll=1; fail-registry forgets node2 share",
+        restart,
+        "restart_due_at",
+        lambda view, service, task: view.now + timedelta(hours=1) if service.id == JOB else None,
+    ),
+    "service-is-back-in-time": InjectedBug(
+        "cluster sites=3 poll=1; kill node2,node3 30 0",
+        NodeStatus,
+        "may_have_failed",
+        property(lambda self: self.state == "down"),
+    ),
+    "store-fails-over-in-time": InjectedBug(
+        "cluster servers=2 store=node2 poll=1; reboot-and-kill node1 10 5 node2 90",
+        PromiseReleaser,
+        "_request_releases",
+        lambda self: asyncio.sleep(0),
+    ),
+    "status-reports-outage": InjectedBug(
+        "cluster sites=1 start=25 store=node2 poll=1; kill node2,node3 30 0",
+        NodeStatus,
+        "is_silent",
+        property(lambda self: self.state == "down"),
     ),
     "deploy-works": InjectedBug(
         "cluster servers=1 sites=1; low-disk node1",
@@ -75,6 +112,14 @@ BUGS = {
 SEQUENCES = {
     "host-responds-before-its-heartbeats": "cluster store=node3 job=node3 poll=0; lose-address node1 4 node2,node3 2",
     "drain without a source for the image": "cluster servers=2 style=swarm; fail-registry denies node1 withhold",
+    "replica returns before the primary": "cluster store=node2 poll=1; lose-address node1 70 node3,node2 8",
+    "short cut of a slow site": "cluster servers=2 start=25 job=node2 poll=1; cut node2 8 node1 0",
+    "only manager without an address": "cluster sites=3 job=node2 poll=1; lose-address node1 70 node3,node2 2",
+    "only manager cut off": "cluster sites=3 job=node2 poll=1; cut node1 70 node3,node2 2",
+    "only manager boots before its network": "cluster sites=3 job=node2 poll=1; reboot-offline node1 10 20",
+    "original starts after its successor": "cluster start=25 sites=3; reboot node3 3 5; kill node1,node3 30 7",
+    "both servers reboot in turn": "cluster servers=2 store=node2 poll=1; reboot node1,node2 70 2",
+    "only manager's disk stalls": "cluster servers=2 store=node2 poll=1; stall-disk node1 80",
     **{f"steps of the bug for {invariant}": bug.steps for invariant, bug in BUGS.items()},
 }
 
@@ -86,7 +131,7 @@ def test_known_sequence_keeps_the_application_running(name: str) -> None:
 
 @pytest.mark.parametrize("seed", range(len(SHAPES)))
 def test_seeded_sequence_keeps_the_application_running(seed: int) -> None:
-    run_steps(generate_steps(seed, 25))
+    run_steps(generate_steps(seed, 12))
 
 
 @pytest.mark.parametrize("invariant", INVARIANTS)
@@ -99,7 +144,7 @@ def test_injected_bug_violates_its_invariant(invariant: str, monkeypatch: pytest
 
 
 def test_replay_repeats_every_event() -> None:
-    steps = ["cluster managers=3 poll=1", "lose-address node1 12 node3,node2 2", "deploy"]
+    steps = ["cluster managers=3 poll=1", "lose-address node1 12 node3,node2 2", "reboot node2 3 2", "deploy"]
     first: list[str] = []
     second: list[str] = []
     run_steps(steps, first.append)

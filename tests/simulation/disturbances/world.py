@@ -16,16 +16,19 @@ from manager.store.retry import commit_with_retry
 from manager.store.view import LiveStoreView
 from manager.validation import admission
 from tests.simulation.disturbances import network
-from tests.simulation.disturbances.application import STORE, Application
+from tests.simulation.disturbances.application import REPORT, STORE, Application
 from tests.simulation.disturbances.consensus import Consensus
 from tests.simulation.disturbances.containers import Container, Runtime
 from tests.simulation.disturbances.daemon import Daemon
+from tests.simulation.disturbances.disk import Disk
 from tests.simulation.disturbances.images import Registry
 from tests.simulation.disturbances.manager import MANAGER_PORT, Manager
 from tests.simulation.disturbances.oracle import Oracle
 from tests.simulation.disturbances.processes import Process, ProcessLoop
+from tests.simulation.disturbances.volume import Snapshot
 
 WRITE_INTERVAL = 1.0  # seconds
+POWER_OFF_DELAY = 0.5  # seconds from the exit of a host's processes, in which their connections close
 
 
 class World:
@@ -49,11 +52,11 @@ class World:
         self.runtimes: dict[str, Runtime] = {}
         self.managers: dict[str, Manager] = {}
         self.daemons: dict[str, Daemon] = {}
-        self.disks = {host: asyncio.Event() for host in hosts}  # set while the disk responds
+        self.disks = {host: Disk(loop.time) for host in hosts}
+        self.outside = Process(loop, "", asyncio.Event())  # runs what no failure affects
         self.oracle = Oracle(loop, application, self.runtimes, self.registry, self.view, log)
         for host in hosts:
-            self.disks[host].set()
-            self.runtimes[host] = Runtime(host, directory / host, self.oracle)
+            self.runtimes[host] = Runtime(host, directory / host, application, self.oracle)
 
     def view(self) -> LiveStoreView:
         return LiveStoreView(self.consensus.committed.tables, self.loop.wall_time())
@@ -65,10 +68,14 @@ class World:
     def running(self, service_id: str) -> list[Container]:
         return [container for runtime in self.runtimes.values() for container in runtime.running(service_id)]
 
-    async def boot(self, manager_hosts: Sequence[str]) -> None:
-        outside = Process(self.loop, "", asyncio.Event())
-        outside.spawn(self.oracle.watch(self.consensus.committed))
-        outside.spawn(self._write_to_store())
+    def healthy(self, service_id: str) -> list[Container]:
+        return [container for container in self.running(service_id) if container.is_healthy]
+
+    # -- the servers
+
+    async def create_cluster(self, manager_hosts: Sequence[str]) -> None:
+        self.outside.spawn(self.oracle.watch(self.consensus.committed))
+        self.outside.spawn(self._write_to_store())
         for host in manager_hosts:
             self.start_manager(host)
 
@@ -76,11 +83,40 @@ class World:
         nodes = [_new_node(host, is_manager=host in manager_hosts) for host in self.hosts]
         await self.commit(lambda view: map(PutObject, (Cluster(id="cluster"), ingress, *nodes)))
         for host, runtime in self.runtimes.items():
-            self.daemons[host] = Daemon(self, Process(self.loop, host, self.disks[host]), runtime)
-            outside.spawn(runtime.run_watchdog())
+            self._start_daemon(host, Snapshot())
+            self.outside.spawn(runtime.run_watchdog())
+
+    async def shut_down(self, host: str) -> None:
+        self.oracle.shutting_down.add(host)
+        await self.daemons[host].shut_down()
+        self._kill_processes(host)
+        await asyncio.sleep(POWER_OFF_DELAY)
+        self.power_off(host)
+
+    def power_off(self, host: str) -> None:
+        self.network.powered_off.add(host)
+        self._kill_processes(host)
+        self.runtimes[host].lose_power()
+        self.oracle.shutting_down.discard(host)
+
+    def _kill_processes(self, host: str) -> None:
+        self.daemons[host].process.kill()
+        if host in self.managers:
+            self.managers[host].process.kill()
+        self.consensus.refresh()
+
+    def boot(self, host: str) -> None:
+        self.network.powered_off.remove(host)
+        if host in self.managers:
+            self.start_manager(host)
+        self._start_daemon(host, self.daemons[host].volume.data)
+
+    def _start_daemon(self, host: str, stored_volume: Snapshot) -> None:
+        process = Process(self.loop, host, self.disks[host].responds)
+        self.daemons[host] = Daemon(self, process, self.runtimes[host], stored_volume)
 
     def start_manager(self, host: str) -> None:
-        process = Process(self.loop, host, self.disks[host])
+        process = Process(self.loop, host, self.disks[host].responds)
         self.managers[host] = Manager(self.loop, process, self.network, self.consensus, self.managers)
         self.consensus.refresh()
 
@@ -90,7 +126,7 @@ class World:
             await asyncio.sleep(WRITE_INTERVAL)
             for container in self.running(STORE):
                 host = container.runtime.host
-                if not container.suspended and self.disks[host].is_set():
+                if not container.suspended and self.disks[host].responds.is_set():
                     volume = self.daemons[host].volume
                     volume.data = volume.data._replace(head=self.oracle.acknowledge_write(host, volume.data.head))
 
@@ -109,6 +145,9 @@ class World:
         await self.commit(lambda view: [PutObject(admit(view))])
 
     async def run_job(self, name: str) -> None:
+        if name == REPORT and self.view().get(Service, name) is None:
+            await self.apply_spec(self.application.job(name))  # creating a scheduled job starts no run
+
         def admit(view: StoreView) -> Service:
             service = view.get(Service, name)
             if service is None:
