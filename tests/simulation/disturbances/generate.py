@@ -31,6 +31,8 @@ LONG_OUTAGES = (40, 50, 58, 70, 70, 130)  # seconds; around the lease and the fa
 LONG_OUTAGE_RATIO = 0.2
 LONG_CUTS = (25, 35, 40, 50, 58, 60)  # seconds
 LONG_CUT_RATIO = 0.4
+LONG_DAEMON_STALLS = (16, 20, 35)  # seconds; the node goes down, but its lease lasts
+LONG_DAEMON_STALL_RATIO = 0.25
 LONG_DISK_STALLS = (20, 35, 55, 55, 80, 130)  # seconds, of a manager's disk
 LONG_DISK_STALL_RATIO = 0.3
 DEATHS = (8, 15, 30, 70, 90, 90, 90, 90, 90, 400)  # seconds; 90 outlasts the deadlines, and 400 the five-minute waits
@@ -75,6 +77,8 @@ def _choose_arguments(random: Random, name: str, hosts: Sequence[str], managers:
     match name:
         case "stall-disk" if random.random() < LONG_DISK_STALL_RATIO:
             return [random.choice(managers), random.choice(LONG_DISK_STALLS)]
+        case "stall-daemon" if random.random() < LONG_DAEMON_STALL_RATIO:
+            return [host, random.choice(LONG_DAEMON_STALLS)]
         case "stall-daemon" | "stall-disk":
             return [host, stall]
         case "stall-manager":

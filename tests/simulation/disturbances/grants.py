@@ -11,6 +11,7 @@ from tests.harness.stop_exceptions import (
     FENCE_AFTER,
     FREEZE_AFTER,
     HUNG_DISK_AFTER,
+    SILENT_NODE_GRACE_PERIOD,
     StopException,
 )
 from tests.simulation.disturbances.world import World
@@ -134,7 +135,11 @@ class Grants:
             self._world.oracle.cleanly_stopped.add(host)
             self._grant(StopException.FAILOVER, [host])
 
-    # -- disks
+    # -- stalls
+
+    def grant_for_daemon_stall(self, host: str, seconds: float) -> None:
+        if SILENCE_BEFORE_CUT + seconds >= SILENT_NODE_GRACE_PERIOD:
+            self._permit_replacement(StopException.SILENT_NODE, [host])
 
     def grant_for_disk_stall(self, host: str, seconds: float) -> None:
         """An only manager decides nothing while its disk is stalled, so that stall grants nothing."""

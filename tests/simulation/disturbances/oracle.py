@@ -71,7 +71,7 @@ class Oracle:
         self._granted: dict[tuple[str, StopException], float] = {}  # the time of the grant
         self._judged: set[str] = set()  # the IDs of the tasks whose stop is permitted
         self._started_runs: set[Slot] = set()
-        self._last_healthy: dict[Slot, Container] = {}
+        self._unreplaced: set[Slot] = set()  # where a replacement must follow a stop
         self._expendable = (0.0, 0.0)  # the period whose writes the last failover may have lost
 
     def require(self, condition: object, invariant: str, detail: str) -> None:
@@ -145,7 +145,7 @@ class Oracle:
             self._started_runs.add(container.slot)
 
     def on_container_healthy(self, container: Container) -> None:
-        self._last_healthy[container.slot] = container
+        self._unreplaced.discard(container.slot)
 
     def on_container_stop(self, container: Container, cause: str) -> None:
         if container.id in self._judged:
@@ -158,11 +158,13 @@ class Oracle:
             return
 
         exception = self._use_exception(host, self._list_applicable_exceptions(container))
-        if not self._find_stand_ins(container):
+        has_stand_in = bool(self._find_stand_ins(container))
+        if not has_stand_in:
             detail += ", and nothing runs in its place"
         invariant = "no-job-dies" if container.service_id in LONG_JOBS else "no-healthy-task-stops"
         self.require(exception, invariant, detail)
-        if exception is not None and exception.replacement is Replacement.FOLLOWS:
+        if exception is not None and exception.replacement is Replacement.FOLLOWS and not has_stand_in:
+            self._unreplaced.add(container.slot)
             deadline = RECOVERY_DEADLINE + self._application.start_time(container.service_id)
             self._loop.call_later(deadline, self._require_replacement, container, detail, context=Context())
 
@@ -202,7 +204,7 @@ class Oracle:
         return [each for each in self._find_peers(container) if each.is_healthy]
 
     def _require_replacement(self, container: Container, detail: str) -> None:
-        is_replaced = self._last_healthy.get(container.slot, container) is not container
+        is_replaced = container.slot not in self._unreplaced
         self.require(is_replaced, "stopped-task-is-replaced", f"{detail} by its deadline")
 
     def _can_start_elsewhere(self, container: Container) -> bool:

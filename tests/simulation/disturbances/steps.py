@@ -70,6 +70,7 @@ class Steps:
     # -- disturbances
 
     async def do_stall_daemon(self, host: str, seconds: str) -> None:
+        self._grants.grant_for_daemon_stall(host, float(seconds))
         await self._stall(self._world.daemons[host].process, float(seconds))
 
     async def do_stall_manager(self, host: str, seconds: str) -> None:

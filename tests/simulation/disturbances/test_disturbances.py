@@ -1,12 +1,13 @@
 """Runs the disturbances that have found bugs, some seeded ones, and an injected bug for each invariant."""
 
 import asyncio
+from dataclasses import replace
 from datetime import timedelta
 from typing import NamedTuple
 
 import pytest
 
-from common.model import NodeStatus
+from common.model import Node, NodeStatus
 from common.protocol.registry_api import AcceptedDigest
 from manager.dispatcher import failure_detection, liveness
 from manager.loops.services import restart
@@ -110,7 +111,7 @@ BUGS = {
     ),
 }
 SEQUENCES = {
-    "host-responds-before-its-heartbeats": "cluster store=node3 job=node3 poll=0; lose-address node1 4 node2,node3 2",
+    "host-responds-before-its-heartbeats": "cluster store=node3 job=node2 poll=0; cut node1 4 node3,node2 2",
     "drain without a source for the image": "cluster servers=2 style=swarm; fail-registry denies node1 withhold",
     "replica returns before the primary": "cluster store=node2 poll=1; lose-address node1 70 node3,node2 8",
     "short cut of a slow site": "cluster servers=2 start=25 job=node2 poll=1; cut node2 8 node1 0",
@@ -141,6 +142,19 @@ def test_injected_bug_violates_its_invariant(invariant: str, monkeypatch: pytest
     with pytest.raises(Violation) as raised:
         run_steps(bug.steps.split("; "))
     assert raised.value.invariant == invariant, raised.value
+
+
+def test_early_host_response_sequence_fails_without_its_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The sequence depends on a fraction of a second, so another change could make it pass for the wrong reason."""
+    may_be_stalled = failure_detection._may_be_stalled
+
+    def ignore_other_hosts(node: Node, facts: failure_detection.Observations) -> bool:
+        times = replace(facts.times, remote_host_response=failure_detection.NEVER)
+        return may_be_stalled(node, facts._replace(times=times))
+
+    monkeypatch.setattr(failure_detection, "_may_be_stalled", ignore_other_hosts)
+    with pytest.raises(Violation, match="no-job-dies"):
+        run_steps(SEQUENCES["host-responds-before-its-heartbeats"].split("; "))
 
 
 def test_replay_repeats_every_event() -> None:
