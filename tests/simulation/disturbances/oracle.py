@@ -121,6 +121,8 @@ class Oracle:
         container = runtime.containers.get(task.id) if runtime else None
         if container is not None and container.running:
             self.on_container_stop(container, cause)
+        elif container is not None:
+            self._judged.add(container.id)  # a start in progress may still complete, even after the step has ended
 
     def _on_new_primary(self, before: VolumePlacement, after: VolumePlacement) -> None:
         detail = f"the primary changed from {before.primary} to {after.primary}"
