@@ -25,7 +25,7 @@ class Setup(Enum):
 
 @dataclass
 class Node:
-    """Holds a lab of one host. `client` is the source tree of its `shoal` command."""
+    """Holds a lab whose first host is the node, followed by any workers. `client` is the source tree of its `shoal` command."""
 
     lab: VersionedLab
     version: str
@@ -65,15 +65,14 @@ class Node:
 
 
 @contextmanager
-def start_node(version: str, setup: Setup, *, is_development: bool = False) -> Iterator[Node]:
+def start_node(version: str, setup: Setup, *, is_development: bool = False, workers: int = 0) -> Iterator[Node]:
     """Start a manager with remote access, or a development node. Unless it is a new node, it runs the release until `upgrade`."""
-    with booted_lab(managers=1, workers=0, flags=["--dev"] if is_development else []) as lab:
-        [host] = lab.hosts
+    with booted_lab(managers=1, workers=workers, flags=["--dev"] if is_development else []) as lab:
         node = Node(lab, version, setup, REPO)
         if setup is not Setup.NEW_NODE:
-            host.install(COMMITS[version])
-            node.client = host.release / "source"
-        host.start()
+            lab.each(lambda host: host.install(COMMITS[version]))
+            node.client = lab.hosts[0].release / "source"
+        lab.each(lambda host: host.start())
         lab.load(busybox_archive())
         load_stand_in_images(lab)
 
@@ -82,5 +81,9 @@ def start_node(version: str, setup: Setup, *, is_development: bool = False) -> I
         if not is_development:
             reader.run_block("shoal swarm init")
             reader.run_block("shoal cluster api enable")
+        for worker in lab.workers:
+            lab.cluster.join(worker)
+        if workers:
+            lab.cluster.until_ready()
         reader.run(f"mkdir /tmp/repositories; busybox httpd -p {GIT_SERVER} -h /tmp/repositories")
         yield node

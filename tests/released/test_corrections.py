@@ -4,14 +4,15 @@ Unless ALL_SETUPS is set, only those run whose exception excuses a released guid
 """
 
 import os
+from contextlib import AbstractContextManager
 
 import pytest
 
 from tests.harness.skips import inapplicable_case
-from tests.released.corrections.cases import CORRECTIONS
+from tests.released.corrections.cases import CORRECTIONS, Correction
 from tests.released.exceptions import KNOWN_BREAKS
 from tests.released.freeze import PREVIOUS_VERSION
-from tests.released.node import Setup, start_node
+from tests.released.node import Node, Setup, start_node
 
 
 def _select_names() -> list[str]:
@@ -26,14 +27,18 @@ NAMES = _select_names() or [inapplicable_case("no new exception is selected")]
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("name", NAMES)]
 
 
+def _start_node(correction: Correction, setup: Setup) -> AbstractContextManager[Node]:
+    return start_node(PREVIOUS_VERSION, setup, is_development=correction.is_development, workers=correction.workers)
+
+
 def test_previous_release_gives_the_wrong_result(name: str) -> None:
     correction = CORRECTIONS[name]
-    with start_node(PREVIOUS_VERSION, Setup.OLD_CLIENT, is_development=correction.is_development) as node:
+    with _start_node(correction, Setup.OLD_CLIENT) as node:
         assert correction.scenario(node, name) == correction.wrong
         node.lab.hosts[0].assert_runs_release()
 
 
 def test_checkout_gives_the_right_result(name: str) -> None:
     correction = CORRECTIONS[name]
-    with start_node(PREVIOUS_VERSION, Setup.NEW_NODE, is_development=correction.is_development) as node:
+    with _start_node(correction, Setup.NEW_NODE) as node:
         assert correction.scenario(node, name) == correction.right

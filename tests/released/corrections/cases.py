@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
 
@@ -22,6 +23,12 @@ class Correction(NamedTuple):
     right: str
     is_development: bool = False
     scenario: Callable[[Node, str], str] = _run_script
+    workers: int = 0
 
 
-CORRECTIONS: dict[str, Correction] = {}
+CORRECTIONS = {
+    "short-cut": Correction("Silent node", "stopped", "running", scenario=cut_off_site, workers=1),
+    "cut-off-run": Correction("Runs without retries", "stopped", "running", scenario=cut_off_scheduled_run, workers=1),
+    "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
+    "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
+}

@@ -1,0 +1,59 @@
+"""Provides the scenarios in which workers stop responding. Their clients and daemons have the same version."""
+
+from examples.lab.layout import LabError
+from tests.harness.lab import service_containers
+from tests.harness.services import IMAGE, SLEEP
+from tests.released.node import Node
+
+ON_WORKER = ("--constraint", "node.hostname==worker1")
+
+
+def cut_off_site(node: Node, name: str) -> str:
+    node.lab.cluster.ask("service", "create", "--detach", "--name", name, *ON_WORKER, IMAGE, *SLEEP)
+    return _cut_off_worker(node, name)
+
+
+def cut_off_scheduled_run(node: Node, name: str) -> str:
+    manager = node.lab.hosts[0]
+    manager.shoal("service", "create", "--detach", "--name", name, "--schedule", "@yearly", *ON_WORKER, IMAGE, *SLEEP)
+    manager.shoal("service", "run", "--detach", name)
+    return _cut_off_worker(node, name)
+
+
+def _cut_off_worker(node: Node, service: str) -> str:
+    """Cut the worker off until it is down, and return what has become of the service's task once it is back."""
+    cluster = node.lab.cluster
+    worker = node.lab.host("worker1")
+    cluster.until(lambda: [task.state for task in cluster.tasks(service)] == ["Running"], "the task runs")
+    (before,) = cluster.tasks(service)
+
+    node.lab.cut("worker1")
+    cluster.until(lambda: before not in cluster.tasks(service), "the manager reacts to the cut", timeout=60)
+    node.lab.heal()
+    cluster.until_ready(timeout=60)
+
+    def has_survived() -> bool:
+        return cluster.tasks(service) == [before]
+
+    def has_stopped() -> bool:
+        return any(task.id == before.id and task.state == "Shutdown" for task in cluster.tasks(service))
+
+    cluster.until(lambda: has_survived() or has_stopped(), "the task's fate is decided", timeout=60)
+    return "running" if has_survived() and service_containers(worker, service) else "stopped"
+
+
+def report_dead_workers(node: Node, name: str) -> str:
+    cluster = node.lab.cluster
+    manager = node.lab.hosts[0]
+    label = f"com.docker.stack.namespace={name}"
+    cluster.ask("service", "create", "--detach", "--name", f"{name}_web", "--label", label, *ON_WORKER, IMAGE, *SLEEP)
+    cluster.until_running(f"{name}_web", 1)
+
+    node.lab.each(lambda host: host.kill(), node.lab.workers)
+    marks = ("node", "inspect", "--format", "{{.Status.Message}}", "worker1")
+    cluster.until(lambda: cluster.ask(*marks).strip(), "the manager notices the silence", timeout=60)
+    try:
+        manager.shoal("status", name)
+    except LabError as error:
+        return "problem" if "worker1" in str(error) else str(error)
+    return "working"
