@@ -109,7 +109,7 @@ class TaskStatus(Spec, frozen=True, kw_only=True):
     web_port: int = 0  # extension: the image's only exposed TCP port, or 0 if it has none or several
     # extension: the container has no writable mount; reported only for routed and `shoal up` tasks
     stateless: bool = False
-    has_writable_mount: bool = False  # extension: the opposite, for every task; older workers do not report it
+    has_writable_mount: bool | None = None  # extension: reported for every container, except by older workers
     hostname: str = ""  # extension: set if later tasks must inherit it (worker/agent/containers/slot_hostname.py)
     dns_name: str = ""  # extension: the container's actual hostname; reported only if it is on a network
     volume_paths: tuple[str, ...] | None = None  # extension: where it mounts volumes; only if it retains data

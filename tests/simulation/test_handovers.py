@@ -5,14 +5,27 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from common.model import EndpointSpec, Node, PortConfig, ServiceMode, ServiceSpec, Task, TaskState
+from common.compose.names import STACK_LABEL
+from common.model import (
+    Cluster,
+    EndpointSpec,
+    Network,
+    NetworkSpec,
+    Node,
+    PortConfig,
+    ServiceMode,
+    ServiceSpec,
+    Task,
+    TaskState,
+)
 from common.model.node import ADDRESS_LOST_MESSAGE, CUT_OFF_MESSAGE
-from common.model.service import Global, ReplicatedJob, TaskRestartPolicy
+from common.model.service import Dependency, Global, NetworkAttachmentConfig, ReplicatedJob, TaskRestartPolicy
 from common.model.shared import Mount
 from common.model.stop_reason import StopReason
 from manager.dispatcher.endpoints import build_service_endpoint
 from manager.loops.tasks.scheduler import Scheduler
-from manager.state.services.health import CONVERGING, HEALTHY, assess_health
+from manager.stacks.services.rerun import start_service
+from manager.state.services.health import CONVERGING, FAILED, HEALTHY, assess_health
 from manager.state.tasks.slots import should_task_run
 from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
@@ -26,6 +39,11 @@ PROJECT = service(name="web", port=PortConfig(target_port=80, published_port=808
 SWARM = replace(PROJECT, labels={})
 WRITER = replace(service(bind("/srv/files"), name="web"), labels={})
 SPECS = {"project": PROJECT, "swarm": SWARM, "ordered": replace(PROJECT, one_by_one=True), "writer": WRITER}
+
+
+def with_restart_condition(spec: ServiceSpec, condition: str) -> ServiceSpec:
+    policy = TaskRestartPolicy(condition=condition)
+    return replace(spec, task_template=replace(spec.task_template, restart_policy=policy))
 
 
 class SlowCluster(Simulation):
@@ -175,8 +193,7 @@ def test_outdated_original_does_not_stay(kind: str) -> None:
 
 @pytest.mark.parametrize(("condition", "is_retried"), [("any", True), ("none", False)])
 def test_original_survives_failing_successors(condition: str, is_retried: bool) -> None:
-    template = replace(SWARM.task_template, restart_policy=TaskRestartPolicy(condition=condition))
-    cluster = SlowCluster(replace(SWARM, task_template=template))
+    cluster = SlowCluster(with_restart_condition(SWARM, condition))
     cluster.broken.add("node0")
     cluster.mark("node1", "down")
     cluster.run(20)
@@ -192,6 +209,46 @@ def test_original_survives_failing_successors(condition: str, is_retried: bool) 
     cluster.mark("node1", "down")
     cluster.run(START_TIME + 1)
     assert cluster.live_nodes() == ["node0"]
+
+
+def test_successor_that_has_failed_for_good_is_reported_and_can_be_started_again() -> None:
+    cluster = SlowCluster(with_restart_condition(PROJECT, "none"))
+    cluster.broken.add("node0")
+    cluster.mark("node1", "down")
+    cluster.run(20)
+    assert assess_health(cluster.view, cluster.service("web")).state == FAILED
+
+    cluster.broken.clear()
+    cluster.commit(*start_service(cluster.view, cluster.service("web"), cluster.new_id))
+    cluster.run(START_TIME + 1)
+    assert cluster.live_nodes() == ["node0"]
+
+
+def test_job_whose_successor_has_failed_for_good_fails_after_five_minutes() -> None:
+    cluster = SlowCluster(with_restart_condition(replace(SWARM, mode=JOB, endpoint_spec=EndpointSpec()), "none"))
+    cluster.broken.add("node0")
+    cluster.mark("node1", "down")
+    cluster.run(299)
+    assert cluster.live_nodes() == ["node1"]
+
+    cluster.run(12)
+    assert cluster.live_nodes() == []
+    assert assess_health(cluster.view, cluster.service("web")).state == FAILED
+
+
+def test_task_with_a_static_address_waits_for_its_node() -> None:
+    cluster = SlowCluster(PROJECT)
+    cluster.commit(PutObject(Network(id="net", spec=NetworkSpec(name="net", driver="overlay"))))
+    cluster.settle()
+    network = NetworkAttachmentConfig(target="net", ipv4_address="10.0.1.50")
+    spec = service(name="dns")
+    deploy(cluster, replace(spec, task_template=replace(spec.task_template, networks=[network])))
+    cluster.run(START_TIME + 1)
+
+    cluster.mark(cluster.tasks("dns")[0].node_id, "down")
+    cluster.run(1)
+    (task,) = cluster.tasks("dns")
+    assert "static address 10.0.1.50" in task.node_wait_reason
 
 
 def test_successor_whose_own_node_fails_is_replaced() -> None:
@@ -221,8 +278,7 @@ def test_job_that_completed_in_the_outage_withdraws_its_successor() -> None:
 
 @pytest.mark.parametrize("has_survived", [True, False])
 def test_global_task_without_restart_policy_waits_for_its_node(has_survived: bool) -> None:
-    template = replace(SWARM.task_template, restart_policy=TaskRestartPolicy(condition="none"))
-    cluster = SlowCluster(replace(SWARM, mode=ServiceMode(global_=Global()), task_template=template))
+    cluster = SlowCluster(with_restart_condition(replace(SWARM, mode=ServiceMode(global_=Global())), "none"))
     cluster.mark("node1", "down")
     cluster.run(8)
     cluster.mark("node1")
@@ -304,9 +360,12 @@ def test_other_tasks_are_left_alone(spec: ServiceSpec) -> None:
         (Mount(type="tmpfs", target="/tmp"), False, True),
         (bind("/etc/site", read_only=True), False, True),
         (Mount(type="tmpfs", target="/tmp"), True, False),
+        (Mount(type="tmpfs", target="/tmp"), None, False),  # an older worker
     ],
 )
-def test_only_writable_mounts_make_a_task_stateful(mount: Mount, has_image_volume: bool, is_replaced: bool) -> None:
+def test_only_writable_mounts_make_a_task_stateful(
+    mount: Mount, has_image_volume: bool | None, is_replaced: bool
+) -> None:
     cluster = SlowCluster(with_container(SWARM, mounts=[mount]), is_stateless=False)
     status = replace(cluster.original.status, has_writable_mount=has_image_volume)
     cluster.commit(PutObject(replace(cluster.current(cluster.original), status=status)))
@@ -325,6 +384,91 @@ def test_deploy_completes_during_the_wait(kind: str) -> None:
 
     assert [(task.node_id, task.spec_version.index) for task in cluster.running("web")] == [("node0", 2)]
     assert cluster.service("web").update_status.state == "completed"
+
+
+def assert_original_keeps_running(cluster: SlowCluster, seconds: int) -> None:
+    cluster.run(seconds)
+    assert should_task_run(cluster.current(cluster.original))
+
+
+@pytest.mark.parametrize("starts_in_wait", [False, True])
+def test_deploy_that_only_silent_nodes_can_run_waits_for_them(starts_in_wait: bool) -> None:
+    cluster = SlowCluster(PROJECT)
+    cluster.set_node("node0", availability="pause")
+    if not starts_in_wait:
+        cluster.update("web", with_container(PROJECT, image="db:2"))
+        cluster.run(3)
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(3)
+    cluster.update("web", with_container(PROJECT, image="db:2"))
+    assert_original_keeps_running(cluster, 70)
+
+    cluster.mark("node1")
+    for _ in range(60):
+        cluster.run(1)
+        assert cluster.running("web")
+    assert [task.spec_version.index for task in cluster.live()] == [2]
+
+
+def test_deploy_that_fails_during_the_wait_stops_nothing() -> None:
+    cluster = SlowCluster(PROJECT)
+    cluster.broken.add("node0")
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(3)
+    cluster.update("web", with_container(PROJECT, image="db:2"))
+    assert_original_keeps_running(cluster, 70)
+
+    cluster.mark("node1")
+    assert_original_keeps_running(cluster, 30)
+    assert cluster.live_nodes() == ["node1"]
+
+
+def test_socket_group_moves_nothing_during_the_wait() -> None:
+    labels = {**PROJECT.labels, STACK_LABEL: "shop"}
+    cluster = SlowCluster(replace(PROJECT, labels=labels))
+    deploy(cluster, replace(service(bind("/var/run/docker.sock", read_only=True), name="proxy"), labels=labels))
+    cluster.run(START_TIME + 1)
+    before = [task.id for task in cluster.view.all(Task)]
+    assert {task.node_id for task in cluster.view.all(Task)} == {"node1"}
+
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(70)
+    assert [task.stop_reason for task in cluster.view.all(Task)] == [""] * 4
+
+    cluster.mark("node1")
+    cluster.run(30)
+    assert [task.id for task in cluster.view.all(Task)] == before
+
+
+def test_awaited_migration_is_not_started_again_during_the_wait() -> None:
+    cluster = SlowCluster(with_restart_condition(SWARM, "none"))
+    deploy(cluster, replace(service(name="app"), depends_on=[Dependency(service="web", condition="completed")]))
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(70)
+    cluster.assert_only_original_remains()
+
+
+def test_slot_whose_successor_has_completed_does_not_run_again() -> None:
+    cluster = SlowCluster(with_restart_condition(SWARM, "none"))
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(START_TIME + 1)
+    cluster.report(cluster.live()[-1], TaskState.COMPLETE)
+    cluster.run(1)
+
+    cluster.mark("node1")
+    cluster.report(cluster.current(cluster.original), TaskState.COMPLETE)
+    cluster.run(30)
+    assert [task.status.state for task in cluster.tasks("web")] == [TaskState.COMPLETE] * 2
+
+
+def test_end_of_the_wait_starts_no_rebalancing() -> None:
+    cluster = SlowCluster(PROJECT)
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(1)
+    cluster.commit(PutObject(replace(cluster.view.get(Cluster, "cluster"), auto_rebalance=True)))
+    cluster.mark("node1")
+    cluster.run(1)
+    assert cluster.view.get(Cluster, "cluster").rebalancing_since is None
 
 
 @pytest.mark.parametrize("seed", range(40))

@@ -66,6 +66,8 @@ def next_transition(task: Task, behavior_of: Callable[[Task], Behavior]) -> Tran
     ) -> Transition:
         container = ContainerStatus(container_id=task.id) if target.order >= TaskState.READY.order else None
         status = TaskStatus(state=target, container_status=container, stateless=behavior.is_stateless, **fields)
+        if container:
+            status = replace(status, has_writable_mount=not behavior.is_stateless)
         if target is TaskState.RUNNING:
             status = replace(status, network_use=behavior.network_use)
         return Transition(status.with_reason(reason), since + timedelta(seconds=seconds) if seconds else None)

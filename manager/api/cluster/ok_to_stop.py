@@ -179,7 +179,7 @@ def _is_running(task: Task) -> bool:
 
 def _runs_elsewhere(view: StoreView, service: Service, node: Node) -> bool:
     others = {task.node_id for task in view.find(Task, "service", service.id) if _is_running(task)} - {node.id}
-    return any(other.status.state == "ready" for id in others if (other := view.get(Node, id)))
+    return any(other.status.is_reachable for id in others if (other := view.get(Node, id)))
 
 
 def _service_finding(view: StoreView, service: Service, task: Task, node: Node, loads: list[NodeLoad]) -> DoctorFinding:

@@ -45,7 +45,7 @@ from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
 from manager.state.tasks.runs import active_job_runs
-from manager.state.tasks.silent_tasks import is_on_silent_node
+from manager.state.tasks.silent_tasks import is_unreachable
 from manager.state.tasks.slots import (
     EXITED_STATES,
     IdGenerator,
@@ -54,7 +54,7 @@ from manager.state.tasks.slots import (
     choose_task_version,
     is_handing_over,
     is_job,
-    is_on_lost_node,
+    is_slot_finished,
     is_task_stopped,
     may_restart,
     must_not_restart_elsewhere,
@@ -145,7 +145,7 @@ class TaskRestartLoop(TaskCreatingLoop):
             to_replace.remove(draining)
             yield from self._keep_serving(view, service, draining, needs_successor=not alive and not to_replace)
         yield from (shut_down_task(task, _replacement_reason(view, task)) for task in to_replace)
-        if to_replace and not alive and not draining:
+        if to_replace and not alive and not draining and not _has_successor_completed(service, tasks, to_replace[-1]):
             yield from self._refill_slot(view, service, to_replace[-1])
         # Only the oldest live task can start: a prepared replacement waits for the task that it replaces.
         if alive and not to_replace and is_task_start_held(alive[0]):
@@ -225,6 +225,13 @@ class TaskRestartLoop(TaskCreatingLoop):
             service, self._new_id(), slot=task.slot, node_id=node_id, ready=True, version=version, run=run
         )
         return _inherit_restart_history(service, task, successor) if exited else successor
+
+
+def _has_successor_completed(service: Service, slot_tasks: list[Task], original: Task) -> bool:
+    """Return whether a successor has done the slot's work while the original's node was silent."""
+    newest = slot_tasks[-1]
+    has_completed = newest.replaces == original.id and newest.status.state is TaskState.COMPLETE
+    return has_completed and is_slot_finished(service, slot_tasks)
 
 
 def _find_evicted_tasks(view: StoreView, service: Service, slot_tasks: list[Task]) -> list[Task]:
@@ -321,7 +328,7 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
     If the replacement fails or fits on no node, the task is evicted anyway, so that the drain completes. A new version
     that has yet to prove itself is no such replacement: the updater decides when it takes over.
     """
-    if not task.slot or is_job(service) or service.spec.one_by_one or _is_unreachable(view, task):
+    if not task.slot or is_job(service) or service.spec.one_by_one or is_unreachable(view, task):
         return False
     if not is_running_healthy(task) or not starts_replacement_first(view, service, task):
         return False
@@ -335,10 +342,6 @@ def _serves_until_replaced(view: StoreView, service: Service, task: Task, slot_t
         return False
     live = filter(should_task_run, others)
     return all(_is_still_starting(view, service, other) for other in live)
-
-
-def _is_unreachable(view: StoreView, task: Task) -> bool:
-    return is_on_lost_node(view, task) or is_on_silent_node(view, task)
 
 
 def _awaits_guarded_update(service: Service, task: Task) -> bool:

@@ -61,7 +61,7 @@ class TaskRebalancer(TaskCreatingLoop):
                 self._moving[change.object.id] = change.object
             return (MOVES,) if change.object.id in self._moving else ()
         if isinstance(change.object, Node):
-            return (NODES,) if _is_schedulable_node(after) and not _is_schedulable_node(before) else ()
+            return (NODES,) if _has_become_available(before, after) else ()
         return (MOVES,)
 
     def start(self, view: StoreView) -> Iterable[str]:
@@ -138,6 +138,12 @@ def _is_stable(view: StoreView, task: Task) -> bool:
     monitor = timedelta_from_ns(service_policy(service).update.monitor)
     is_up = status.state is TaskState.RUNNING and status.healthy
     return is_up and pending_deadline(status.up_since or status.timestamp, monitor, view.now) is None
+
+
+def _has_become_available(before: object, after: object) -> bool:
+    """A node that was cut off has kept its tasks, so its return leaves nothing to balance."""
+    was_cut_off = isinstance(before, Node) and before.status.is_cut_off
+    return _is_schedulable_node(after) and not _is_schedulable_node(before) and not was_cut_off
 
 
 def _is_schedulable_node(node: object) -> bool:

@@ -1,6 +1,7 @@
 """Ends the handover from a task on a silent node, the *original*, to its successor. Only one of them stays:
 
-1. While the node is down, the successor stays once it is ready.
+1. While the node is down, the successor stays once it is ready. One that fails for good may only lack something on that node, so
+   the original remains. Only a job, which needs a result, gives up on it after RUN_WAIT.
 2. While the manager may be the one cut off, both keep running.
 3. If the node returns first, the original stays, and the successor is withdrawn. The successor stays instead if the original is
    unhealthy, or is stateless and did not start first.
@@ -19,19 +20,29 @@ from common.clock import pending_deadline
 from common.model import Node, Service, Task, TaskState
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
+from manager.loops.tasks.silence_decision import RUN_WAIT
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD
-from manager.state.services.stateless import is_stateless
+from manager.state.services.stateless import is_stateless, runs_to_completion
 from manager.state.tasks.runs import has_task_started
-from manager.state.tasks.slots import is_job, remove_task, should_task_run, shut_down_task
+from manager.state.tasks.slots import is_job, is_slot_finished, remove_task, should_task_run, shut_down_task
 from manager.store.base import Change, PutObject, StoreView
 from manager.store.indices import slot_key
 
 
-def has_successor_taken_over(view: StoreView, original: Task, node: Node) -> bool:
+def has_successor_taken_over(view: StoreView, service: Service, original: Task, node: Node) -> bool:
     """Return whether the original, whose node is silent, is no longer needed."""
     if node.status.is_cut_off:
         return False
-    return any(_is_ready(successor, original) for successor in _list_successors(view, original))
+    successors = _list_successors(view, original)
+    if any(_is_ready(successor, original) for successor in successors):
+        return True
+    if not successors or not runs_to_completion(view, service):
+        return False
+
+    last = max(successors, key=lambda task: task.created_at)
+    if last.status.state is TaskState.COMPLETE:
+        return True
+    return is_slot_finished(service, [last]) and view.now >= node.updated_at + RUN_WAIT
 
 
 def settle_handover(view: StoreView, service: Service, original: Task, key: str) -> Iterator[Change | Requeue]:

@@ -88,12 +88,14 @@ def _reconcile_task(view: StoreView, task: Task) -> Iterator[Change | Requeue]:
 def _update_wait(view: StoreView, service: Service, task: Task, node: Node) -> Iterator[Change | Requeue]:
     action, reason = decide_on_silence(view, service, task)
     if action is Action.IGNORE:
+        if node.status.is_cut_off:
+            yield Requeue(f"node:{node.id}", view.now + WAIT_POLL_INTERVAL)
         return
     if action is Action.STOP:
         if task.node_wait_reason:  # otherwise, the restart loop replaces it in one commit
             yield shut_down_task(task, StopReason.NODE_DOWN)
         return
-    if task.awaits_successor and has_successor_taken_over(view, task, node):
+    if task.awaits_successor and has_successor_taken_over(view, service, task, node):
         yield shut_down_task(task, StopReason.NODE_DOWN)
         return
 

@@ -202,6 +202,8 @@ def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
 def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinity: NodeAffinity) -> Reason:
     if wait := find_volume_wait(view, locality.missing_volumes):
         return wait
+    if any(node.status.is_cut_off for node in view.find(Node, "silent", "true")):
+        return Reason.NODES_CUT_OFF
     node_ids = {id for name in locality.missing_volumes for id in locality.volume_nodes[name]}
     if affinity.required:
         node_ids.add(affinity.required.node_id)

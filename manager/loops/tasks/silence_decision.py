@@ -10,7 +10,7 @@ matches applies:
 4. A global service's task waits, unless it would block an update.
 5. A task that can run nowhere else waits, likewise. A failover stops it in the commit that promotes a replica.
 6. A task of the current version gets a successor, and keeps running meanwhile. manager/loops/tasks/handovers.py decides which stays.
-7. Any other task stops, and is replaced.
+7. Any other task stops, and is replaced. A manager that may be cut off leaves it to the update that it is part of.
 
 manager/loops/tasks/node_waits.py records the waits, and the restart loop creates the successors.
 """
@@ -90,7 +90,7 @@ def decide_on_silence(view: StoreView, service: Service, task: Task) -> SilenceD
     if _is_worth_keeping(view, service, task, node):
         reason = f"node {node_name(node)} does not respond, so a successor takes over unless the node returns"
         return SilenceDecision(Action.HAND_OVER, reason)
-    return _STOP
+    return _IGNORE if node.status.is_cut_off else _STOP
 
 
 def _is_replaced_despite_cut_off(view: StoreView, service: Service, task: Task, node: Node) -> bool:
@@ -123,9 +123,18 @@ def _describe_tie(view: StoreView, service: Service, task: Task, node: Node) -> 
         return pin.reason if pin.node_id == node.id else ""
     if locations:
         return explain_volume_pinning(view, min(locations), (node.id,))
+    if address := _find_static_address(service, task):
+        return f"its static address {address} stays with {describe_nodes(view, (node.id,))}, until you remove that node"
     if is_pinnable(service.spec) and not _has_other_eligible_node(view, service, node):
         return f"its placement allows only {describe_nodes(view, (node.id,))}"
     return explain_stranded_slot(view, service, task.slot)
+
+
+def _find_static_address(service: Service, task: Task) -> str:
+    """Return an address that the service requests on an overlay network. No successor can have it while this task may be running."""
+    overlays = {attachment.network_id for attachment in task.networks_attachments if attachment.addresses}
+    networks = (network for network in service.spec.task_template.networks if network.target in overlays)
+    return next(filter(None, (network.ipv4_address or network.ipv6_address for network in networks)), "")
 
 
 def _is_bound_to_data(view: StoreView, service: Service, task: Task) -> bool:

@@ -108,7 +108,7 @@ def _is_settled(service: Service, tasks: Iterable[Task]) -> bool:
         return False
     if awaits_dependencies(service) or (service.update_status and service.update_status.completed_at is None):
         return False
-    return all(task.status.state is TaskState.RUNNING for task in tasks)
+    return all(task.status.state is TaskState.RUNNING and not task.awaits_successor for task in tasks)
 
 
 def _is_free_to_move(view: StoreView, service: Service, task: Task) -> bool:

@@ -16,6 +16,7 @@ from common.clock import MAX_CLOCK_SKEW, pending_deadline
 from common.model import EPOCH, Node, Service, Task, TaskState
 from common.model.service import Canary
 from common.model.service_policy import START_FIRST, UpdatePolicy
+from common.reasons import Reason
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.loops.updates.handover import expects_freed_resources, is_prepared
 from manager.scheduling.scheduler.filters import node_satisfies_placement
@@ -84,7 +85,7 @@ class SlotUpdateProgress(msgspec.Struct, frozen=True):
     @property
     def serving_task(self) -> Task:
         """The old task that keeps serving while its successor starts."""
-        return max(reversed(self.old), key=lambda task: (_is_running(task), _is_running(task) and task.status.healthy))
+        return max(reversed(self.old), key=_rank_serving_task)
 
     @property
     def last_exit(self) -> Task | None:
@@ -365,6 +366,8 @@ class Rollout:
     def _unschedulable_since(self, new: list[Task]) -> datetime | None:
         if not new or self._classify(new[-1]) is not TaskCondition.UNSCHEDULABLE:
             return None
+        if new[-1].status.reason == Reason.NODES_CUT_OFF:
+            return None  # the manager's own outage says nothing about the new version
         return max(new[-1].created_at, self._last_stopped_at) if self._last_stopped_at else None
 
     def _was_evicted(self, task: Task, recent: list[Task]) -> bool:
@@ -477,6 +480,12 @@ def _is_preparing_replacement(slot_tasks: list[Task]) -> bool:
     *older, newest = slot_tasks
     is_preparing = TaskState.ASSIGNED.order <= newest.status.state.order <= TaskState.READY.order
     return is_preparing and is_task_start_held(newest) and any(map(should_task_run, older))
+
+
+def _rank_serving_task(task: Task) -> tuple[bool, bool, bool]:
+    """A task on a silent node may still be serving, so it yields only to a successor that is running too."""
+    has_started = task.status.state is TaskState.RUNNING
+    return has_started, has_started and task.status.healthy, _is_running(task)
 
 
 def _is_running(task: Task) -> bool:

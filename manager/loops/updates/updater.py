@@ -43,7 +43,6 @@ from manager.state.tasks.slots import (
     MAX_TASKS_PER_RECONCILE,
     IdGenerator,
     awaits_dependencies,
-    is_handing_over,
     is_job,
     is_on_lost_node,
     new_task,
@@ -163,7 +162,7 @@ class RollingUpdateLoop(TaskCreatingLoop):
             view, service, serving, rollback=is_rolling_back(service)
         )
         if start_first:
-            keeps_serving = slot.is_assigned and not is_on_lost_node(view, serving) and not is_handing_over(serving)
+            keeps_serving = slot.is_assigned and not is_on_lost_node(view, serving)
         else:
             keeps_serving = may_overlap and can_prepare_replacement(view, service, serving)
         outdated = [task for task in slot.old if task is not serving or not keeps_serving]

@@ -21,6 +21,7 @@ from manager.state.tasks.slots import (
     choose_task_version,
     current_job_iteration,
     group_by_slot,
+    is_handing_over,
     is_job,
     is_slot_finished,
     new_task,
@@ -69,7 +70,7 @@ def finished_tasks(view: StoreView, service: Service) -> list[Task]:
         ]
         if service.spec.schedule or any(map(should_task_run, candidates)):
             return []
-    slots = group_by_slot(candidates).values()
+    slots = group_by_slot(task for task in candidates if not is_handing_over(task)).values()
     return [tasks[-1] for tasks in slots if not any(map(should_task_run, tasks)) and is_slot_finished(service, tasks)]
 
 
@@ -88,7 +89,11 @@ def rerun_tasks(view: StoreView, service: Service, tasks: list[Task], ids: IdGen
         node_id = "" if task.slot else task.node_id
         version = choose_task_version(service, (task,))
         changes.append(PutObject(disregard_finished_task(view, task)))
-        changes.append(PutObject(new_task(service, ids(), slot=task.slot, node_id=node_id, version=version)))
+        rerun = new_task(service, ids(), slot=task.slot, node_id=node_id, version=version)
+        original = view.get(Task, task.replaces)
+        if original and is_handing_over(original):
+            rerun = replace(rerun, replaces=original.id)
+        changes.append(PutObject(rerun))
     return tuple(changes)
 
 

@@ -36,6 +36,7 @@ from manager.state.tasks.slots import (
     FAILURE_STATES,
     awaits_dependencies,
     is_job,
+    is_slot_finished,
     is_task_stopped,
     service_mode_name,
     should_task_run,
@@ -58,6 +59,7 @@ from manager.state.volumes.volumes import (
     pinned_volume_names,
 )
 from manager.store.base import StoreView
+from manager.store.indices import slot_key
 
 HEALTHY, CONVERGING, DEGRADED, FAILING, FAILED = "well", "changing", "troubled", "failing", "failed"
 STABLE_UPTIME = timedelta(seconds=10)  # uptime after which a restart counts as successful
@@ -280,7 +282,7 @@ def _assess_node_wait(view: StoreView, service: Service, counts: TaskCounts) -> 
         return None
 
     for task in find_silent_tasks(view, service):
-        if has_reachable_successor(view, task):
+        if has_reachable_successor(view, task) or _has_last_successor_ended(view, service, task):
             continue
         node = view.get(Node, task.node_id)
         if node and node.status.is_cut_off:
@@ -289,6 +291,12 @@ def _assess_node_wait(view: StoreView, service: Service, counts: TaskCounts) -> 
             reason = f"waiting for its node: {task.node_wait_reason}"
             return Assessment(DEGRADED, reason, find_task_reason(view, service, task))
     return None
+
+
+def _has_last_successor_ended(view: StoreView, service: Service, task: Task) -> bool:
+    """Return whether the slot's result is that of a successor which will not be restarted."""
+    newest = max(view.find(Task, "slot", slot_key(task)), key=lambda other: other.created_at)
+    return newest.replaces == task.id and is_slot_finished(service, [newest])
 
 
 def _assess_cut_off_task(view: StoreView, service: Service, task: Task, node: Node) -> Assessment:

@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 from common.model import Node, Service, Task
+from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.tasks.slots import is_job
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 
 
+def runs_to_completion(view: StoreView, service: Service) -> bool:
+    """Return whether the service is a job, or is used as one, like a migration whose completion other services wait for."""
+    return is_job(service) or is_awaited_to_complete(view, service)
+
+
 def is_stateless(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether the task is no job's, and writes to no mount but tmpfs. Only its node knows the volumes that the image declares."""
-    if is_job(service) or task.status.has_writable_mount:
+    status = task.status
+    if runs_to_completion(view, service):
         return False
-    if task.status.stateless:
+    if status.stateless:
         return True
+    if status.container_status:
+        return status.has_writable_mount is False  # an older worker leaves it unknown
 
     template = task_spec(view, task) or service.spec.task_template
     container = template.container_spec

@@ -79,7 +79,7 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
         return "wait for the move: see `shoal volume ls`"
     if health.cause == Reason.VOLUME_FAILOVER:
         return "wait for the failover, or bring the node back"
-    if health.cause == Reason.NODE_DOWN:
+    if health.cause in (Reason.NODE_DOWN, Reason.NODES_CUT_OFF):
         return "bring the node back: see `shoal node ls`"
     if health.cause == Reason.NO_SUITABLE_NODE:
         return "compare the service's reservations, constraints and volumes with `shoal node ls`, or add a node"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.slots import is_on_lost_node, should_task_run
 from manager.store.base import StoreView
 from manager.store.indices import slot_key
 
@@ -13,6 +13,11 @@ from manager.store.indices import slot_key
 def is_on_silent_node(view: StoreView, task: Task) -> bool:
     node = view.get(Node, task.node_id)
     return node is not None and node.status.is_silent
+
+
+def is_unreachable(view: StoreView, task: Task) -> bool:
+    """Return whether the task's node is silent or removed."""
+    return is_on_lost_node(view, task) or is_on_silent_node(view, task)
 
 
 def find_silent_tasks(view: StoreView, service: Service) -> Iterator[Task]:

@@ -43,7 +43,7 @@ def find_socket_group_node(view: StoreView, group: ColocationGroup, assigned: Ma
     """
     for node_id in _candidate_nodes(view, group, assigned):
         node = view.get(Node, node_id)
-        if node and node.status.state == "ready" and node.spec.availability == "active":
+        if node and node.status.is_reachable and node.spec.availability == "active":
             return node_id
     return ""
 

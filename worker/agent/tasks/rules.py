@@ -311,6 +311,8 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.is_unhealthy_despite_listening:
         status = build_task_status(tracked, TaskState.RUNNING, LISTENING_UNHEALTHY_MESSAGE, now, err)
         return status.with_reason(Reason.LISTENING_UNHEALTHY)
+    if tracked.status.container_status and tracked.status.has_writable_mount is None:  # an earlier release started it
+        return replace(tracked.status, has_writable_mount=not tracked.observed.stateless)
     return None
 
 

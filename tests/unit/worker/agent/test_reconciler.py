@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from common.compose.names import COMPOSE_MODE_LABEL
-from common.model import Task, TaskState, TaskStatus, Version
+from common.model import ContainerStatus, Task, TaskState, TaskStatus, Version
 from common.model.service import CONTINUE, ConfigReference, SecretReference
 from common.model.stop_reason import StopReason
 from common.model.task import RESTARTING_MESSAGE
@@ -632,3 +632,11 @@ def test_task_that_has_lost_its_namespace_is_replaced_even_if_the_new_owner_exit
     harness.observe("t1", observed_container(phase=ContainerPhase.RUNNING, has_lost_namespace=True))
     harness.run(TaskActionKind.STOP, observed_container(phase=ContainerPhase.EXITED, exit_code=137))
     assert harness.states["t1"][-1] is S.SHUTDOWN
+
+
+def test_task_of_an_earlier_release_reports_whether_it_writes_to_a_mount() -> None:
+    status = TaskStatus(state=S.RUNNING, timestamp=NOW, container_status=ContainerStatus(container_id="c1"))
+    tracked = TrackedTask(task(), status, observed_container(phase=ContainerPhase.RUNNING, stateless=True))
+    tracked.status = next_status(tracked, NOW)
+    assert tracked.status == msgspec.structs.replace(status, has_writable_mount=False)
+    assert next_status(tracked, NOW) is None
