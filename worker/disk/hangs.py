@@ -26,6 +26,7 @@ from common.model import NodeDescription
 MAX_DISK_STALL = 60.0  # seconds
 PROBE_INTERVAL = 10.0  # seconds
 MAX_READ_ONLY_PROBES = int(MAX_DISK_STALL / PROBE_INTERVAL)  # the next one is MAX_DISK_STALL after the first
+READ_ONLY_ERRORS = (errno.EROFS, errno.EIO)  # some kernels shut ext4 down after an error instead of remounting it
 
 
 def touch_durably(directory: Path) -> None:
@@ -98,8 +99,8 @@ class DiskHangDetector:
             self._pending = (directory, math.inf)
 
     def _record_error(self, directory: Path, error: OSError) -> None:
-        """Count a read-only disk. Any other error is a response, and other components report it."""
-        if error.errno == errno.EROFS:
+        """Count a disk that refuses writes. Any other error is a response, and other components report it."""
+        if error.errno in READ_ONLY_ERRORS:
             self._read_only_probes[directory] += 1
-        elif error.errno != errno.EIO:  # a read-only disk that fails completely has not recovered
+        else:
             self._read_only_probes[directory] = 0

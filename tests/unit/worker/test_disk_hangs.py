@@ -66,8 +66,9 @@ class FailingPool:
         return self.detector.describe(NodeDescription()).read_only_directory
 
 
-async def test_read_only_disk_is_reported_immediately_and_fails_after_a_minute() -> None:
-    pool = FailingPool(errno.EROFS)
+@pytest.mark.parametrize("error", [errno.EROFS, errno.EIO])
+async def test_read_only_disk_is_reported_immediately_and_fails_after_a_minute(error: int) -> None:
+    pool = FailingPool(error)
     await pool.detector.probe()
     assert pool.reported_directory == "/pool"
     await pool.probe_for(MAX_DISK_STALL - PROBE_INTERVAL)
