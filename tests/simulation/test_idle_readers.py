@@ -169,6 +169,24 @@ def test_drain_moves_the_volume_while_the_node_of_a_stopped_reader_is_down() -> 
     assert site.is_serving
 
 
+@pytest.mark.parametrize("tie", ["constraint", "read-only host path"])
+@pytest.mark.parametrize("state_of_readers_node", ["down", "ready"])
+def test_drain_moves_the_volume_although_an_idle_reader_cannot_follow(tie: str, state_of_readers_node: str) -> None:
+    site = deploy_job(READERS[tie])
+    run_rounds(site)
+    site.lose_primary(60)
+    run_rounds(site)
+    site.cluster.set_node("a", state=state_of_readers_node)
+    run_rounds(site)
+
+    drained = site.primary
+    site.cluster.set_node(drained, availability="drain")
+    run_rounds(site)
+    run_rounds(site)
+    assert site.primary != drained
+    assert site.is_serving
+
+
 def world_with_backup_job(seed: int, folder: Path) -> FencingWorld:
     """Return a fencing simulation with a job that reads both volumes, and needs an external volume that only node a has."""
     world = FencingWorld(seed, folder)

@@ -60,6 +60,11 @@ def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> b
     return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
 
 
+def _can_be_primary_without_idle_readers(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
+    users = find_failover_users(view, placement.spec.name)
+    return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
+
+
 def _suits_users(
     view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
 ) -> bool:
@@ -178,16 +183,26 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
     group = sorted(group, key=volume_size, reverse=True)
     primaries = (view.get(Node, p.primary) for p in group)
     preferred = {id for other in colocated_volumes(view, group[0]) if other is not group[0] for id in other.replicas}
-    for node in (
+    ranked = (
         *(node for node in primaries if node and can_host_volumes(node)),
         *_shared_destinations(view, group[0]),
         *_rank_candidates(view, group[0], (), preferred),
-    ):
-        if node.id not in excluded and all(
-            can_be_primary(view, p, node) and (p.primary == node.id or _can_receive(view, p, node)) for p in group
-        ):
-            return node.id
+    )
+    candidates = [node for node in ranked if node.id not in excluded]
+
+    requirements = [can_be_primary]
+    if any(_is_drained(view, p.primary) for p in group):
+        requirements.append(_can_be_primary_without_idle_readers)  # otherwise, the drain would stop the writers
+    for is_suitable in requirements:
+        for node in candidates:
+            if all(is_suitable(view, p, node) and (p.primary == node.id or _can_receive(view, p, node)) for p in group):
+                return node.id
     return ""
+
+
+def _is_drained(view: StoreView, node_id: str) -> bool:
+    node = view.get(Node, node_id)
+    return node is not None and node.spec.availability == "drain"
 
 
 def _can_receive(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
