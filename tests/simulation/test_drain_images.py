@@ -207,13 +207,15 @@ def test_random_pull_results_never_interrupt_a_replica(seed: int) -> None:
 
 
 @pytest.mark.parametrize("order", ORDERS)
-def test_deploy_whose_pull_fails_does_not_stop_the_waiting_task(order: str) -> None:
+@pytest.mark.parametrize("failure_action", ["pause", "rollback", "continue"])
+def test_deploy_whose_pull_fails_does_not_stop_the_waiting_task(order: str, failure_action: str) -> None:
     cluster = PullingCluster("new", order=order)
     [original] = cluster.tasks("web")
     cluster.images["new"] = DENIED
     cluster.drain()
 
-    cluster.update("web", replace(cluster.service("web").spec, task_template=template("web:2")))
+    config = UpdateConfig(order=order, failure_action=failure_action)
+    cluster.update("web", replace(cluster.service("web").spec, task_template=template("web:2"), update_config=config))
     cluster.run(600)
     assert [task.id for task in cluster.running("web")] == [original.id]
 

@@ -157,7 +157,8 @@ class RollingUpdateLoop(TaskCreatingLoop):
 
     def _replace_slot(self, view: StoreView, service: Service, slot: SlotUpdateProgress) -> Iterator[Change]:
         serving = slot.serving_task
-        may_overlap = slot.failure_count < MAX_OVERLAP_ATTEMPTS
+        is_kept_by_drain = serving.image_wait is not None
+        may_overlap = slot.failure_count < MAX_OVERLAP_ATTEMPTS or is_kept_by_drain
         start_first = may_overlap and starts_replacement_first(
             view, service, serving, rollback=is_rolling_back(service)
         )
