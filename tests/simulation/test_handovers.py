@@ -264,6 +264,18 @@ def test_successor_whose_own_node_fails_is_replaced() -> None:
     assert cluster.live_nodes() == ["node2"]
 
 
+def test_successor_on_a_node_that_is_marked_as_cut_off_a_moment_later_is_replaced() -> None:
+    cluster = SlowCluster(PROJECT)
+    cluster.mark("node1", message=CUT_OFF_MESSAGE)
+    cluster.run(1)
+    assert cluster.live_nodes() == ["node1", "node0"]
+
+    cluster.set_node("node2", availability="active")
+    cluster.mark("node0", message=CUT_OFF_MESSAGE)
+    cluster.run(1)
+    assert cluster.live_nodes() == ["node1", "node2"]
+
+
 def test_job_that_completed_in_the_outage_withdraws_its_successor() -> None:
     cluster = SlowCluster(replace(SWARM, mode=JOB, endpoint_spec=EndpointSpec()))
     cluster.mark("node1", "down")

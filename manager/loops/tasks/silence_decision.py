@@ -10,7 +10,8 @@ matches applies:
 4. A global service's task waits, unless it would block an update.
 5. A task that can run nowhere else waits, likewise. A failover stops it in the commit that promotes a replica.
 6. A task of the current version gets a successor, and keeps running meanwhile. manager/loops/tasks/handovers.py decides which stays.
-7. Any other task stops, and is replaced. A manager that may be cut off leaves it to the update that it is part of.
+7. Any other task stops, and is replaced. A manager that may be cut off stops only a successor that is not ready, and
+   leaves any other task to the update that it is part of.
 
 manager/loops/tasks/node_waits.py records the waits, and the restart loop creates the successors.
 """
@@ -33,6 +34,7 @@ from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.slots import (
     desired_replicas,
+    is_handing_over,
     is_job,
     must_not_restart_elsewhere,
     restart_policy,
@@ -90,7 +92,17 @@ def decide_on_silence(view: StoreView, service: Service, task: Task) -> SilenceD
     if _is_worth_keeping(view, service, task, node):
         reason = f"node {node_name(node)} does not respond, so a successor takes over unless the node returns"
         return SilenceDecision(Action.HAND_OVER, reason)
-    return _IGNORE if node.status.is_cut_off else _STOP
+    if node.status.is_cut_off and not _is_unready_successor(view, task):
+        return _IGNORE
+    return _STOP
+
+
+def _is_unready_successor(view: StoreView, task: Task) -> bool:
+    """Return whether the task keeps a silent original from getting a reachable successor. Nodes are not all marked in one check."""
+    original = view.get(Task, task.replaces)
+    if original is None or original.spec_version != task.spec_version:
+        return False
+    return is_handing_over(original) and task.status.state is not TaskState.RUNNING
 
 
 def _is_replaced_despite_cut_off(view: StoreView, service: Service, task: Task, node: Node) -> bool:
