@@ -10,15 +10,14 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import NamedTuple
 
 from examples.lab.cluster import PORT
-from examples.lab.host import Host, ProcessScope
-from examples.lab.layout import OUTSIDE, PRIVATE_GATEWAY
+from examples.lab.host import Host
 from examples.lab.nat import hairpin_script
 from tests.databases.life.disturbances.oracle import Guarantee, Oracle
+from tests.databases.life.disturbances.outages import Outages, join_names
 from tests.databases.life.disturbances.site import DISK_SIZE, DisturbedSite
 from tests.databases.life.site import require, retry
 from tests.harness.images import busybox_layer, layer
 from tests.harness.lab import service_containers
-from tests.harness.stop_exceptions import DEAD_HOST_GRACE_PERIOD, FREEZE_AFTER, StopException
 from tests.harness.upstream import UPSTREAM
 
 RECONNECT_INTERVAL = 3  # seconds between two servers' returns; no grace period ends before the last one
@@ -35,48 +34,46 @@ table inet outage {{
 """
 
 
-def _join_names(hosts: Sequence[Host]) -> str:
-    return ",".join(host.name for host in hosts)
+def _sleep_until(deadline: float) -> None:
+    time.sleep(max(0, deadline - time.monotonic()))
 
 
 class Disturbances:
     def __init__(self, site: DisturbedSite, oracle: Oracle) -> None:
         self._site = site
         self._oracle = oracle
+        self._outages = Outages(site, oracle)
         self._serial_numbers = itertools.count(1)
-
-    def _last(self, seconds: float) -> None:
-        self._oracle.watch_until(time.monotonic() + seconds)
 
     # -- stalls
 
     def daemon_stall(self, seconds: int, hosts: Sequence[Host]) -> None:
-        self._stall_process(hosts[0], "shoald", seconds)
+        self._stall(hosts[0], self._outages.process_stall(hosts[0]), seconds)
 
     def manager_stall(self, seconds: int, hosts: Sequence[Host]) -> None:
-        manager = next(host for host in hosts if host in self._site.managers)
-        self._stall_process(manager, "manager", seconds)
-
-    def _stall_process(self, host: Host, process: ProcessScope, seconds: int) -> None:
-        with self._short_job(host) as finish_job:
-            deadline = time.monotonic() + seconds
-            host.freeze(process)
-            finish_job()
-            self._oracle.watch_until(deadline)
-            host.thaw()
+        manager = self._first_manager(hosts)
+        self._stall(manager, self._outages.process_stall(manager, "manager"), seconds)
 
     def disk_stall(self, seconds: int, hosts: Sequence[Host]) -> None:
-        """Block all writes to the server's disk, as a provider's snapshot does."""
-        lab = self._site.lab
-        disk = str(lab.folder.disk(hosts[0].name))
-        with self._short_job(hosts[0]) as finish_job:
+        self._stall(hosts[0], self._outages.disk_stall(hosts[0]), seconds)
+
+    def manager_disk_stall(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Outlast the lease of the database, which runs on another server."""
+        manager = self._first_manager_without_database(hosts)
+        self._stall(manager, self._outages.disk_stall(manager), seconds)
+
+    def _stall(self, host: Host, stall: AbstractContextManager[None], seconds: int) -> None:
+        with self._short_job(host) as finish_job:
             deadline = time.monotonic() + seconds
-            try:
-                lab.rack.run("fsfreeze", "--freeze", disk)
+            with stall:
                 finish_job()
-                self._oracle.watch_until(deadline)
-            finally:  # processes that wait for a frozen disk cannot be killed
-                lab.rack.run("fsfreeze", "--unfreeze", disk)
+                _sleep_until(deadline)
+
+    def _first_manager(self, hosts: Sequence[Host]) -> Host:
+        return next(host for host in hosts if host in self._site.managers)
+
+    def _first_manager_without_database(self, hosts: Sequence[Host]) -> Host:
+        return self._first_manager([host for host in hosts if host is not self._oracle.primary])
 
     @contextmanager
     def _short_job(self, host: Host) -> Iterator[Callable[[], object]]:
@@ -103,7 +100,37 @@ class Disturbances:
             retry(lambda: require(not service_containers(host, name), f"{host.name} has missed the exit of a job"))
             retry(lambda: site.shoal("service", "rm", name))
 
+    # -- power
+
+    def dead_host(self, seconds: int, hosts: Sequence[Host]) -> None:
+        with self._outages.power_loss(hosts[:1]):
+            time.sleep(seconds)
+
+    def dead_hosts(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Cut the power of two servers, preferring workers."""
+        workers_first = sorted(hosts, key=lambda host: host in self._site.managers)
+        with self._outages.power_loss(workers_first[:2]):
+            time.sleep(seconds)
+
+    def reboot(self, seconds: int, hosts: Sequence[Host]) -> None:
+        with self._outages.clean_shutdown(hosts[0]):
+            time.sleep(seconds)
+
+    def manager_reboot(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Reboot a manager cleanly. Its daemon starts before its network works."""
+        with self._outages.clean_shutdown(self._first_manager(hosts), has_late_network=True):
+            time.sleep(seconds)
+
     # -- outages
+
+    def cut(self, seconds: int, hosts: Sequence[Host]) -> None:
+        with self._outages.cut(hosts[0]):
+            time.sleep(seconds)
+
+    def cut_with_slow_starts(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Cut a server off, and let it return before any replacement is ready."""
+        self._site.block_starts()
+        self.cut(seconds, hosts)
 
     def manager_outage(self, seconds: int, hosts: Sequence[Host]) -> None:
         """Stop every manager process. The servers then regain the managers' port, and their own manager, one by one."""
@@ -111,7 +138,7 @@ class Disturbances:
             host.freeze("manager")
         for host in hosts:
             host.run("nft", "-f", "-", stdin=_BLOCK_MANAGER_PORT)
-        self._last(seconds)
+        time.sleep(seconds)
 
         for host in self._one_by_one(hosts):
             host.run("nft", "delete table inet outage")
@@ -120,17 +147,16 @@ class Disturbances:
     def network_outage(self, seconds: int, hosts: Sequence[Host]) -> None:
         """Cut every link of every manager. The servers then return one by one."""
         site = self._site
-        if len(site.managers) == 1 and site.size == 2:  # it cannot tell its own failure from that of the other host
-            self._oracle.grant(StopException.DEAD_HOST, self._workers())
-        if self._depends_on_manager_host():
-            self._oracle.grant(StopException.FREEZE, hosts)
-        site.lab.cut(_join_names(site.managers), "all")
-        self._last(seconds)
+        sides = [[manager] for manager in site.managers]
+        if site.workers:
+            sides.append(site.workers)
+        with self._outages.partition(sides):
+            time.sleep(seconds)
 
         returned: list[Host] = []
         for host in self._one_by_one(hosts):
             if returned:
-                site.lab.heal(host.name, _join_names(returned))
+                site.lab.heal(host.name, join_names(returned))
             returned.append(host)
 
     def long_manager_outage(self, seconds: int, hosts: Sequence[Host]) -> None:
@@ -142,51 +168,29 @@ class Disturbances:
 
     def _depends_on_manager_host(self) -> bool:
         """Return whether the volume's primary or its replica is on a manager's server."""
-        site = self._site
-        return site.primary() in site.managers or site.replica() in site.managers
-
-    def _workers(self) -> list[Host]:
-        return [host for host in self._site.members if host not in self._site.managers]
+        managers = self._site.managers
+        return self._oracle.primary in managers or self._oracle.replica in managers
 
     def _one_by_one(self, hosts: Sequence[Host]) -> Iterator[Host]:
         """Yield the servers at intervals. Managers come first, because a worker has nothing to reconnect to before."""
         first, *others = sorted(hosts, key=lambda host: host not in self._site.managers)
         yield first
         for host in others:
-            self._last(RECONNECT_INTERVAL)
+            time.sleep(RECONNECT_INTERVAL)
             yield host
 
     # -- addresses
 
     def address_loss(self, seconds: int, hosts: Sequence[Host]) -> None:
-        """Remove the server's address, as a late DHCP renewal does. It keeps a default route, so its connections hang."""
-        site = self._site
-        host = hosts[0]
-        address = host.private_ip if host is site.nat_host else host.ip
-        gateway = PRIVATE_GATEWAY if host is site.nat_host else OUTSIDE
-
-        is_only_manager = site.managers == [host]
-        if seconds >= FREEZE_AFTER and site.size > 1:
-            isolates_primary = is_only_manager and self._depends_on_manager_host()
-            self._oracle.grant(StopException.FREEZE, hosts if isolates_primary else [host])
-
-        started_at = time.monotonic()
-        host.run("ip", "-batch", "-", stdin=f"addr del {address}/24 dev eth0\nroute replace default dev eth0\n")
-        self._last(seconds)
-        host.run("ip", "-batch", "-", stdin=f"addr add {address}/24 dev eth0\nroute replace default via {gateway}\n")
-        if time.monotonic() - started_at < DEAD_HOST_GRACE_PERIOD:
-            return
-        if not is_only_manager:
-            self._oracle.grant(StopException.DEAD_HOST, [host])
-        elif host is site.nat_host and site.size == 2:  # its advertised address was never on an interface
-            self._oracle.grant(StopException.DEAD_HOST, self._workers())
+        with self._outages.address_loss(hosts[0]):
+            time.sleep(seconds)
 
     def hairpin_nat(self, seconds: int, _: Sequence[Host]) -> None:
         """Let the manager behind NAT reach its own public address."""
         host = self._site.nat_host
         host.run("sh", stdin=hairpin_script(host.address, enabled=True))
         host.run("bash", "-c", f"exec 3<>/dev/tcp/{host.ip}/80", timeout=10)
-        self._last(seconds)
+        time.sleep(seconds)
         host.run("sh", stdin=hairpin_script(host.address, enabled=False))
 
     # -- space
@@ -197,7 +201,7 @@ class Disturbances:
         host.fill(leave=LOW_DISK_BYTES)
         self._wait_for_disk_pressure(host, expected=True)
         with self._short_job(host) as finish_job:
-            self._last(seconds)
+            time.sleep(seconds)
             finish_job()
         host.unfill()
         self._wait_for_disk_pressure(host, expected=False)
@@ -209,6 +213,11 @@ class Disturbances:
 
         retry(require_report)
 
+    def manager_full_disk(self, seconds: int, hosts: Sequence[Host]) -> None:
+        """Outlast the lease of the database, which runs on another server."""
+        with self._outages.full_disk(self._first_manager_without_database(hosts)):
+            time.sleep(seconds)
+
     def full_run(self, seconds: int, hosts: Sequence[Host]) -> None:
         """Fill /run, in which the daemon keeps its runtime state."""
         host = hosts[0]
@@ -216,7 +225,7 @@ class Disturbances:
             host.run("mount", "-o", "remount,size=32m", "/run")
             host.run("sh", "-c", "! cat /dev/zero >/run/ballast")
             finish_job()
-            self._last(seconds)
+            time.sleep(seconds)
             host.run("rm", "/run/ballast")
 
     # -- the external registry
@@ -245,32 +254,41 @@ class Disturbances:
                 deadline = time.monotonic() + seconds
                 site.shoal("service", "scale", "--detach", f"{name}={site.size}")
                 retry(lambda: require_tasks(site.size))
-                self._oracle.watch_until(deadline)
+                _sleep_until(deadline)
         site.shoal("service", "rm", name)
 
 
 class Kind(NamedTuple):
     apply: Callable[[Disturbances, int, Sequence[Host]], None]
-    count: int  # in each round of steps
     seconds: Sequence[int]  # the durations to draw from
     min_servers: int = 1
 
 
 _STALL_SECONDS = 6, 8, 10, 12, 12, 12
+_DEAD_SECONDS = 28, 28, 28, 28, 70  # all outlast the deadlines, and the last also `failover_after`
+_LEASE_OUTLASTING_SECONDS = range(50, 55)  # a disk counts as hung after 60
 KINDS = {
     kind.apply.__name__: kind
     for kind in (
-        Kind(Disturbances.daemon_stall, 3, _STALL_SECONDS),
-        Kind(Disturbances.manager_stall, 2, _STALL_SECONDS),
-        Kind(Disturbances.disk_stall, 3, _STALL_SECONDS),
-        Kind(Disturbances.manager_outage, 1, range(16, 21)),
-        Kind(Disturbances.network_outage, 1, range(6, 17), min_servers=2),
-        Kind(Disturbances.long_manager_outage, 1, range(62, 71)),
-        Kind(Disturbances.address_loss, 3, (1, 2, 3, 3, 8)),
-        Kind(Disturbances.hairpin_nat, 1, range(5, 8)),
-        Kind(Disturbances.low_disk, 1, range(1, 4)),
-        Kind(Disturbances.registry_denies, 1, range(1, 4)),
-        Kind(Disturbances.registry_forgets, 1, range(1, 4)),
-        Kind(Disturbances.full_run, 2, range(5, 8)),
+        Kind(Disturbances.daemon_stall, _STALL_SECONDS),
+        Kind(Disturbances.manager_stall, _STALL_SECONDS),
+        Kind(Disturbances.disk_stall, _STALL_SECONDS),
+        Kind(Disturbances.manager_disk_stall, _LEASE_OUTLASTING_SECONDS, min_servers=2),
+        Kind(Disturbances.dead_host, _DEAD_SECONDS, min_servers=2),
+        Kind(Disturbances.dead_hosts, (28,)),
+        Kind(Disturbances.reboot, (1, 10, 28)),
+        Kind(Disturbances.manager_reboot, (1, 10, 28), min_servers=2),
+        Kind(Disturbances.cut, (6, 8, 15, 28, 40, 60), min_servers=2),
+        Kind(Disturbances.cut_with_slow_starts, (8, 12, 24), min_servers=2),
+        Kind(Disturbances.manager_outage, range(16, 21)),
+        Kind(Disturbances.network_outage, range(6, 17), min_servers=2),
+        Kind(Disturbances.long_manager_outage, range(62, 71)),
+        Kind(Disturbances.address_loss, (1, 2, 3, 3, 8)),
+        Kind(Disturbances.hairpin_nat, range(5, 8)),
+        Kind(Disturbances.low_disk, range(1, 4)),
+        Kind(Disturbances.manager_full_disk, _LEASE_OUTLASTING_SECONDS, min_servers=2),
+        Kind(Disturbances.registry_denies, range(1, 4)),
+        Kind(Disturbances.registry_forgets, range(1, 4)),
+        Kind(Disturbances.full_run, range(5, 8)),
     )
 }

@@ -1,38 +1,43 @@
-"""Compares the application after a disturbance with what it would be if Shoal had done nothing."""
+"""Judges a disturbance in both directions: Shoal must not do worse than doing nothing, and must replace a dead server on time."""
 
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
-from common.settings import DEFAULT_STATE
 from examples.lab.host import Host
 from examples.lab.layout import LabError
-from examples.lab.processes import run
+from examples.lab.processes import load_factor, run
 from tests.databases.life.client import RowClient
-from tests.databases.life.disturbances.site import DATABASE, HOSTNAME, JOB, WEB, DisturbedSite
+from tests.databases.life.disturbances.deadlines import Outage, require_timely_recovery, require_truthful_status
+from tests.databases.life.disturbances.recording import Sample, record_samples, record_status, record_visits
+from tests.databases.life.disturbances.site import DATABASE, JOB, WEB, DisturbedSite, route_hostname
 from tests.databases.life.invariants import CURL, InvariantViolation
-from tests.databases.life.site import POLL_INTERVAL, log, require, retry
+from tests.databases.life.site import log, require, retry
+from tests.databases.row_cluster import VOLUME
 from tests.harness.lab import service_containers
-from tests.harness.stop_exceptions import StopException
+from tests.harness.stop_exceptions import FAILOVER_AFTER, StopException
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
-from worker.runtime.markers import SUSPENDED_MARKER
 
-_SERVICES = DATABASE, JOB, WEB
+START_TIME = 2  # seconds until a new stateless task passes its first check, on an idle machine
 _DESIRED_STATES = ("running", "complete")  # of a task that should keep running, and of a job
 
 
 class Guarantee(StrEnum):
     NO_STOP = "no healthy task stops"
+    REPLACED_FIRST = "a task stops only after its replacement has started"
     JOB_SURVIVES = "no job dies"
+    JOB_RUNS_ONCE = "no run starts again"
     NO_FREEZE = "no writer is frozen"
     NO_FAILOVER = "nothing fails over"
     NO_LOSS = "no acknowledged write is lost"
     RECOVERY = "the cluster recovers without help"
+    TIMELY_RECOVERY = "a stateless service is back on time"
+    TRUTHFUL_STATUS = "status reports a service without a reachable task"
     TASKS_START = "new tasks start"
     DEPLOY_WORKS = "a deploy works"
 
@@ -41,7 +46,6 @@ class RunningTask(NamedTuple):
     id: str
     service: str
     host: Host
-    container: str
 
 
 class Oracle:
@@ -49,9 +53,22 @@ class Oracle:
         self._site = site
         self._client = client
         self._counts = counts
-        self._primary = retry(site.primary)
-        self._tasks = retry(self._read_converged_tasks)  # those that must keep running
+        self._services = [DATABASE, JOB, *site.stateless_services]
+        self._lost_rows: set[int] = set()  # in failovers that were allowed
+        self._prepare_step(site.now())
+
+    def _prepare_step(self, replicated_until: float) -> None:
+        """Wait for a replica with all writes until this time, and remember the state that the next disturbance must preserve."""
+        site = self._site
+        retry(partial(site.require_replica, since=replicated_until))
+        self.primary = retry(site.primary)
+        self.replica = retry(site.find_replica)
+        self._replicated_until = replicated_until
+        self._tasks = retry(self._read_converged_tasks)
         self._granted: set[tuple[StopException, Host]] = set()
+        self._powered_off: set[Host] = set()
+        self._may_move_volume = False
+        self._samples: list[Sample] = []
 
     @contextmanager
     def checking(self, guarantee: Guarantee) -> Iterator[None]:
@@ -59,7 +76,9 @@ class Oracle:
         try:
             yield
         except LabError as error:
-            raise InvariantViolation(guarantee, str(error)) from None
+            violation = InvariantViolation(guarantee, str(error))
+            log(f"  {violation}")
+            raise violation from None
 
     # -- during a disturbance
 
@@ -67,58 +86,94 @@ class Oracle:
         """Allow the exception's action on these hosts, until the current step ends."""
         self._granted |= {(exception, host) for host in hosts}
 
-    def watch_until(self, deadline: float) -> None:
-        """Let the disturbance last until this monotonic time. No daemon is queried, because it may be stalled."""
-        [writer] = [task for task in self._tasks if task.service == DATABASE]
-        marker = writer.host.root / DEFAULT_STATE.lstrip("/") / "containers" / writer.container / SUSPENDED_MARKER
-        with self.checking(Guarantee.NO_FREEZE):
-            require(marker.parent.exists(), f"the database has no bundle at {marker.parent}")
-            while (remaining := deadline - time.monotonic()) > 0:
-                time.sleep(min(remaining, POLL_INTERVAL))
-                if marker.exists():
-                    require((StopException.FREEZE, writer.host) in self._granted, f"{DATABASE} is frozen")
+    def expect_power_off(self, hosts: Iterable[Host]) -> None:
+        """Record that the tasks of these hosts end without Shoal's fault."""
+        self._powered_off.update(hosts)
+
+    def expect_clean_shutdown(self, host: Host) -> None:
+        self.expect_power_off([host])
+        self._may_move_volume = host is self.primary
+
+    @contextmanager
+    def recording(self) -> Iterator[list[Sample]]:
+        with record_samples(self._site) as self._samples:
+            yield self._samples
+
+    @contextmanager
+    def checking_step(self) -> Iterator[list[Sample]]:
+        """Record the disturbance that the block applies, and yield the samples. Then check it, and deploy."""
+        site = self._site
+        started_at = time.monotonic()
+        with self.recording() as samples:
+            yield samples
+            log("  checking")
+            ended_at = site.now()
+            with self.checking(Guarantee.RECOVERY):
+                for host in site.members:
+                    retry(partial(site.require_ready, host))
+                duration = time.monotonic() - started_at
+                retry(self._read_converged_tasks)
+                site.unblock_starts()
+                retry(self._require_pages)
+                survivors = retry(self._read_converged_tasks)
+
+        has_failed_over = self._check_failover(duration)
+        self._check_nothing_froze()
+        self._check_tasks_survived(self._tasks, survivors, has_failed_over=has_failed_over)
+        self._check_replacements_came_first()
+        self._check_no_run_started(survivors)
+        self._check_writes(has_failed_over=has_failed_over)
+        with self.checking(Guarantee.RECOVERY):
+            retry(partial(self._require_probes, ended_at))
+            site.restore_placement()
+            site.start_missing_jobs()
+        self._check_deploy(ended_at)
+
+    @contextmanager
+    def checking_deadlines(self, reachable: Sequence[Host]) -> Iterator[None]:
+        """Check the block, during which all other servers are silent, as the visitors and users of these servers see it."""
+        site = self._site
+        has_quorum = site.is_quorum(reachable)
+        entries = reachable if has_quorum and not site.are_starts_blocked else []
+        terminals = sorted(reachable, key=lambda host: host not in site.managers)[:1]
+
+        started_at = time.monotonic()
+        with record_visits(site, entries) as visits, record_status(site, terminals) as reports:
+            yield
+            outage = Outage(started_at, time.monotonic(), reachable)
+
+        try:
+            if entries:
+                with self.checking(Guarantee.TIMELY_RECOVERY):
+                    require_timely_recovery(outage, visits, START_TIME * load_factor())
+        finally:  # an outage that is both long and hidden reports both
+            if terminals:
+                with self.checking(Guarantee.TRUTHFUL_STATUS):
+                    require_truthful_status(outage, reports, self._samples, [DATABASE, *site.stateless_services])
 
     # -- after a disturbance
 
-    def check_step(self) -> None:
-        """Check the disturbance that has just ended, deploy, and remember the tasks for the next one."""
-        site = self._site
-        ended_at = site.now()
-        log("  checking")
-        with self.checking(Guarantee.RECOVERY):
-            for host in site.members:
-                retry(partial(site.require_ready, host))
-            survivors = retry(self._read_converged_tasks)
-        self._check_nothing_failed_over()
-        self._check_tasks_survived(survivors)
-        self._check_writes()
-        with self.checking(Guarantee.RECOVERY):
-            retry(partial(self._require_probes, ended_at))
-            retry(self._require_pages)
-            site.start_missing_jobs()
-
+    def _check_deploy(self, replicated_until: float) -> None:
         log("  deploying")
-        self._granted.clear()
-        self._tasks = {task for task in survivors if task.service != WEB}
+        with self.checking(Guarantee.RECOVERY):
+            unchanged = {task for task in retry(self._read_converged_tasks) if task.service != WEB}
         with self.checking(Guarantee.DEPLOY_WORKS):
-            site.deploy()
+            self._site.deploy()
             retry(self._require_pages)
         with self.checking(Guarantee.RECOVERY):
-            retry(partial(site.require_replica, since=ended_at))
-            deployed = retry(self._read_converged_tasks)
-        self._check_tasks_survived(deployed)
-        self._tasks = deployed
+            self._prepare_step(replicated_until)
+        self._check_tasks_survived(unchanged, self._tasks, has_failed_over=False)
 
     def _read_converged_tasks(self) -> set[RunningTask]:
         """Return the stack's running containers. Raises LabError while the managers want others, so a pending stop is not missed."""
         site = self._site
         running = {
-            RunningTask(container["Labels"][TASK_LABEL], container["Labels"][SERVICE_NAME_LABEL], host, container["Id"])
+            RunningTask(container["Labels"][TASK_LABEL], container["Labels"][SERVICE_NAME_LABEL], host)
             for host in site.members
             for container in site.call("/containers/json", host)
-            if container["Labels"].get(SERVICE_NAME_LABEL) in _SERVICES
+            if container["Labels"].get(SERVICE_NAME_LABEL) in self._services
         }
-        tasks = site.call("/tasks", filters={"service": _SERVICES})
+        tasks = site.call("/tasks", filters={"service": self._services})
         desired = {
             task["ID"]
             for task in tasks
@@ -126,32 +181,86 @@ class Oracle:
         }
         differing = desired ^ {task.id for task in running}
         require(not differing, f"the managers and the servers disagree on whether these tasks run: {sorted(differing)}")
+
+        counts = Counter(task.service for task in running)
+        for service, replicas in {DATABASE: 1, WEB: site.size, **dict.fromkeys(site.pages, 1)}.items():
+            require(counts[service] == replicas, f"{service} has {counts[service]} tasks instead of {replicas}")
         return running
 
-    def _check_nothing_failed_over(self) -> None:
+    def _check_failover(self, duration: float) -> bool:
+        """Return whether the volume has failed over, in a disturbance that took this long until all servers were ready."""
         volume = retry(self._site.volume)
-        with self.checking(Guarantee.NO_FAILOVER):
-            require(volume["Home"] == self._primary.name, f"{volume['Home']} has replaced {self._primary.name}")
-            require(not volume["Losses"], f"the volume reports {volume['Losses']}")
+        has_moved = volume["Home"] != self.primary.name
+        may_fail_over = (StopException.FAILOVER, self.primary) in self._granted and duration >= FAILOVER_AFTER
+        if has_moved and may_fail_over:
+            self._count_exception(StopException.FAILOVER, f"the volume has failed over to {volume['Home']}")
+            if volume["Losses"]:
+                self._site.shoal("volume", "ack", VOLUME)
+            return True
 
-    def _check_tasks_survived(self, running: set[RunningTask]) -> None:
-        for task in sorted(self._tasks, key=lambda task: task.service, reverse=True):
-            is_movable = task.service != DATABASE
-            if task not in running and is_movable and (StopException.DEAD_HOST, task.host) in self._granted:
-                log(f"  {task.service} on {task.host.name} was stopped, to prevent {StopException.DEAD_HOST.prevents}")
-                self._counts[StopException.DEAD_HOST.name] += 1
+        with self.checking(Guarantee.NO_FAILOVER):
+            require(not has_moved or self._may_move_volume, f"{volume['Home']} has replaced {self.primary.name}")
+            require(not volume["Losses"], f"the volume reports {volume['Losses']}")
+        return False
+
+    def _check_nothing_froze(self) -> None:
+        was_frozen = any(sample.is_frozen for sample in self._samples)
+        if was_frozen and (StopException.FREEZE, self.primary) in self._granted:
+            self._count_exception(StopException.FREEZE, f"{DATABASE} was frozen")
+            return
+        with self.checking(Guarantee.NO_FREEZE):
+            require(not was_frozen, f"{DATABASE} was frozen")
+
+    def _check_tasks_survived(
+        self, tasks: Collection[RunningTask], running: Collection[RunningTask], *, has_failed_over: bool
+    ) -> None:
+        for task in sorted(tasks, key=lambda task: task.service, reverse=True):
+            if task.host in self._powered_off or (has_failed_over and task.service == DATABASE):
+                continue
+
+            is_stateless = task.service in self._site.stateless_services
+            if task not in running and is_stateless and (StopException.DEAD_HOST, task.host) in self._granted:
+                self._count_exception(StopException.DEAD_HOST, f"{task.service} on {task.host.name} was replaced")
                 continue
             with self.checking(Guarantee.JOB_SURVIVES if task.service == JOB else Guarantee.NO_STOP):
                 require(task in running, f"task {task.id} of {task.service} on {task.host.name} has stopped")
 
-    def _check_writes(self) -> None:
+    def _count_exception(self, exception: StopException, action: str) -> None:
+        log(f"  {action}, to prevent {exception.prevents}")
+        self._counts[exception.name] += 1
+
+    def _check_replacements_came_first(self) -> None:
+        """Check that each stateless service always had as many web servers as the disturbance itself left it. There is no exception."""
+        first = self._samples[0]
+        for service in self._site.stateless_services:
+            spared = sum(task.service == service and task.host not in self._powered_off for task in self._tasks)
+            with self.checking(Guarantee.REPLACED_FIRST):
+                for sample in self._samples:
+                    count = sum(instance.service == service for instance in sample.instances)
+                    elapsed = sample.at - first.at
+                    require(count >= spared, f"{service} had {count} of {spared} web servers after {elapsed:.0f} s")
+
+    def _check_no_run_started(self, running: set[RunningTask]) -> None:
+        """Compare processes too, because a run could also start again as the same task."""
+        first, *later = self._samples
+        new_hosts = {task.host.name for task in running - self._tasks if task.service == JOB}
+        for sample in later:
+            new_hosts |= {new.host.name for new in sample.instances - first.instances if new.service == JOB}
+        with self.checking(Guarantee.JOB_RUNS_ONCE):
+            require(not new_hosts, f"{JOB} has started on {sorted(new_hosts)}")
+
+    def _check_writes(self, *, has_failed_over: bool) -> None:
         client = self._client
         in_flight = client.last_acknowledged + 1
         with self.checking(Guarantee.RECOVERY):
             retry(lambda: require(client.last_acknowledged > in_flight, "the database accepts no writes"))
-            missing = client.acknowledged().keys() - retry(client.read_rows)
+            acknowledged = client.acknowledged()
+            missing = acknowledged.keys() - retry(client.read_rows)
+
+        if has_failed_over:
+            self._lost_rows |= {row for row in missing if acknowledged[row] > self._replicated_until}
         with self.checking(Guarantee.NO_LOSS):
-            require(not missing, f"rows {sorted(missing)} are missing")
+            require(missing <= self._lost_rows, f"rows {sorted(missing - self._lost_rows)} are missing")
 
     def _require_probes(self, since: float) -> None:
         for host in self._site.members:
@@ -163,5 +272,10 @@ class Oracle:
     def _require_pages(self) -> None:
         site = self._site
         for host in site.members:
-            page = run(*site.outside(*CURL, "--header", f"Host: {HOSTNAME}", f"http://{host.ip}/"))
-            require(page == str(site.release), f"{host.name} serves release {page}, not {site.release}")
+            release = self._request(host, WEB)
+            require(release == str(site.release), f"{host.name} serves release {release}, not {site.release}")
+        for page, host in site.pages.items():
+            self._request(host, page)
+
+    def _request(self, host: Host, service: str) -> str:
+        return run(*self._site.outside(*CURL, "--header", f"Host: {route_hostname(service)}", f"http://{host.ip}/"))

@@ -2,7 +2,8 @@
 
 import random
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -32,7 +33,7 @@ class Step(NamedTuple):
 def generate_steps(seed: int, count: int, servers: int) -> list[Step]:
     """Return shuffled rounds of at most 20 steps, each of which has every kind."""
     generator = random.Random(seed)
-    names = [name for name, kind in KINDS.items() if servers >= kind.min_servers for _ in range(kind.count)]
+    names = [name for name, kind in KINDS.items() if servers >= kind.min_servers]
     steps: list[Step] = []
     while len(steps) < count:
         generator.shuffle(names)
@@ -59,25 +60,30 @@ def _order_servers(site: DisturbedSite, roles: Sequence[str]) -> list[Host]:
     return [*dict.fromkeys(named + site.members)]
 
 
-def _run_steps(site: DisturbedSite, topology: Topology, steps: Sequence[Step], counts: Counter[str]) -> None:
+@contextmanager
+def running_application(site: DisturbedSite, counts: Counter[str]) -> Iterator[Oracle]:
+    """Create the site, and write to its database until the block ends."""
     site.create()
     client = RowClient(site)
     retry(partial(client.query, "CREATE TABLE IF NOT EXISTS item (id int PRIMARY KEY)"))
-    oracle = Oracle(site, client, counts)
-    disturbances = Disturbances(site, oracle)
-
     with client.writing():
+        yield Oracle(site, client, counts)
+    counts["acknowledged rows"] = len(client.acknowledged())
+
+
+def _run_steps(site: DisturbedSite, topology: Topology, steps: Sequence[Step], counts: Counter[str]) -> None:
+    with running_application(site, counts) as oracle:
+        disturbances = Disturbances(site, oracle)
         for number, step in enumerate(steps, 1):
             try:
                 hosts = retry(partial(_order_servers, site, step.roles))
                 log(f"step {number}: {step} ({', '.join(host.name for host in hosts)})")
-                KINDS[step.kind].apply(disturbances, step.seconds, hosts)
-                oracle.check_step()
+                with oracle.checking_step():
+                    KINDS[step.kind].apply(disturbances, step.seconds, hosts)
             except BaseException:
                 log(f"to repeat: {topology} --replay '{'; '.join(map(str, steps[:number]))}'")
                 raise
             counts[step.kind] += 1
-    counts["acknowledged rows"] = len(client.acknowledged())
 
 
 def run_disturbances(topology: Topology, steps: Sequence[Step], disk: Path, release: str | None) -> None:

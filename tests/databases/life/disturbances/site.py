@@ -1,17 +1,22 @@
-"""Runs a site, a long job on each server, and PostgreSQL with one replica. Daemons and the volume have default settings."""
+"""Runs a site, a long job on each server, and PostgreSQL with one replica. Daemons and the volume have default settings.
+
+Each server also has the only task of a stateless service, its *page*, which any other server could run.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import subprocess
+import sys
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from examples.lab.host import Host
 from tests.databases.life import disks
-from tests.databases.life.site import Site, require, retry
-from tests.databases.row_cluster import STACK
+from tests.databases.life.site import TIMER_ALLOWANCE, Site, require, retry
+from tests.databases.row_cluster import STACK, VOLUME
 from tests.harness import warm
 from tests.harness.lab import ClusterLab, service_containers
 from tests.harness.release import booted_lab
@@ -20,8 +25,38 @@ from tests.harness.upstream import UPSTREAM, Upstream, upstream
 DATABASE = f"{STACK}_db"
 JOB = f"{STACK}_report"
 WEB = f"{STACK}_web"
-HOSTNAME = "shop.internal"
+RETRIED_JOB = "batch"
 DISK_SIZE = 4 << 30  # bytes
+
+# A job's process is recognized by how long it sleeps.
+_JOB_COMMANDS = {JOB: ["sleep", "1000d"], RETRIED_JOB: ["sleep", "2000d"]}
+_STARTUP_DIRECTORY = "/etc/startup"  # on each server; no stateless task finishes starting while it contains `blocked`
+
+
+def route_hostname(service: str) -> str:
+    return f"{service.removeprefix(f'{STACK}_')}.internal"
+
+
+def identify_service(command: Sequence[str]) -> str:
+    """Return the service whose application has this command line, or ""."""
+    match command:
+        case [_, "httpd", *_, "-r", service]:
+            return service
+        case [program, "-D", "/data/db", *_] if program.endswith("/postgres"):
+            return DATABASE
+    return next((job for job, job_command in _JOB_COMMANDS.items() if command == job_command), "")
+
+
+def _stateless_service(service: str, busybox: str, setup: str) -> dict[str, Any]:
+    """Return a compose service that runs the shell command `setup`, and then serves /www."""
+    wait = f"while [ -e /startup/blocked ]; do {busybox} sleep 0.2; done"
+    return {
+        "init": True,
+        "restart": "always",
+        "command": [busybox, "sh", "-c", f"{wait}; {setup}; exec {busybox} httpd -f -h /www -r {service}"],
+        "volumes": [f"{_STARTUP_DIRECTORY}:/startup:ro"],
+        "x-shoal": {"web": {"address": f"http://{route_hostname(service)}", "port": 80}},
+    }
 
 
 class Topology(NamedTuple):
@@ -33,11 +68,24 @@ class Topology(NamedTuple):
 
 
 class DisturbedSite(Site):
-    """The first server is a manager behind 1:1 NAT. The last one is the volume's primary, and the one before it has the replica."""
+    """The first server is a manager. The last one is the volume's primary, and the one before it has the replica."""
 
     def __init__(self, cluster_lab: ClusterLab, registry: Upstream) -> None:
         super().__init__(cluster_lab, registry, len(cluster_lab.hosts))
-        self.nat_host = cluster_lab.hosts[0]
+        self.nat_host: Host | None = None
+        self.pages = {f"{STACK}_page{number}": host for number, host in enumerate(cluster_lab.hosts, 1)}
+        self.stateless_services = [WEB, *self.pages]
+        self.are_starts_blocked = False
+
+    @property
+    def workers(self) -> list[Host]:
+        return self.others(self.managers)
+
+    def others(self, hosts: Collection[Host]) -> list[Host]:
+        return [host for host in self.members if host not in hosts]
+
+    def is_quorum(self, hosts: Collection[Host]) -> bool:
+        return 2 * sum(host in hosts for host in self.managers) > len(self.managers)
 
     @property
     def external_image(self) -> str:
@@ -49,12 +97,20 @@ class DisturbedSite(Site):
         others = [host for host in self.members if host is not primary]
         return max(others, key=disks.replica_time, default=primary)
 
+    def find_replica(self) -> Host:
+        """Like `replica`, but raises LabError while a sync makes the replica unreadable."""
+        replica = self.replica()
+        require(self.size == 1 or disks.replica_time(replica), "the volume has no replica")
+        return replica
+
     def create(self) -> None:
         for host in self.lab.hosts:
             self.join(host, "--advertise-addr", host.ip, as_manager=host.is_manager)
+            host.run("mkdir", _STARTUP_DIRECTORY)
         self._create_project()
         self._place_volume()
-        self.deploy()
+        with self._confining_pages(self.pages):
+            self.deploy()
         self.start_missing_jobs()
 
     def _place_volume(self) -> None:
@@ -72,21 +128,30 @@ class DisturbedSite(Site):
 
     def deploy(self) -> None:
         """Deploy a new release of the site, and leave the other services unchanged."""
-        web = {
+        web = _stateless_service(WEB, "/busybox", setup=":") | {
             "build": ".",
-            "init": True,
-            "restart": "always",
-            "healthcheck": {"test": ["CMD", "/busybox", "wget", "-qO-", "http://127.0.0.1/"], "interval": "1s"},
+            "healthcheck": {
+                "test": ["CMD", "/busybox", "wget", "-qO-", "http://127.0.0.1/"],
+                "interval": "1s",
+                "start_interval": "1s",
+                "start_period": "10m",
+            },
             "deploy": {"replicas": self.size, "update_config": {"parallelism": 0, "monitor": "1s"}},
-            "x-shoal": {"web": {"address": f"http://{HOSTNAME}", "port": 80}},
         }
         report = {
             "image": self.external_image,
             "init": True,
-            "command": ["sleep", "2147483647"],
+            "command": _JOB_COMMANDS[JOB],
             "x-shoal": {"schedule": "0 3 29 2 *"},  # runs are started by command
         }
-        self._deploy_services({"db": self._database_service(), "report": report, "web": web})
+        pages = {page.removeprefix(f"{STACK}_"): self._page_service(page) for page in self.pages}
+        self._deploy_services({"db": self._database_service(), "report": report, "web": web, **pages})
+
+    def _page_service(self, page: str) -> dict[str, Any]:
+        return _stateless_service(page, "busybox", setup="mkdir -p /www; echo ok >/www/index.html") | {
+            "image": self.external_image,
+            "deploy": {"placement": {"constraints": [f"node.labels.{page}==allowed"]}},
+        }
 
     def _deploy_services(self, services: dict[str, object]) -> None:
         self._deploy(services, {"x-shoal": {"copies": 1}})
@@ -100,10 +165,70 @@ class DisturbedSite(Site):
     def _servers_without_job(self) -> list[str]:
         return [host.name for host in self.members if not service_containers(host, JOB)]
 
+    def start_retried_job(self) -> None:
+        """Start a job with a task on each server. Its tasks are not stateless, but can be replaced on any server."""
+        options = "--mode", "replicated-job", "--replicas", str(self.size), "--restart-condition", "on-failure"
+        image_and_command = self.external_image, *_JOB_COMMANDS[RETRIED_JOB]
+        self.shoal("service", "create", "--detach", "--init", "--name", RETRIED_JOB, *options, *image_and_command)
+        for host in self.members:
+            retry(partial(_require_task, host, RETRIED_JOB))
+
+    def restore_placement(self) -> None:
+        """Return the volume and the pages to their servers, so that every step starts with the same layout."""
+        if self.primary() is not self.members[-1]:
+            self.shoal("volume", "move", VOLUME, self.members[-1].name)
+
+        moved = {page: host for page, host in self.pages.items() if not service_containers(host, page)}
+        if moved:
+            with self._confining_pages(moved):
+                for page, host in moved.items():
+                    retry(partial(_require_task, host, page))
+
+    @contextmanager
+    def _confining_pages(self, pages: dict[str, Host]) -> Iterator[None]:
+        """Allow each of these pages only on its server, and afterwards on all servers."""
+        for host in self.members:
+            labels = {page: "allowed" if host is server else "denied" for page, server in pages.items()}
+            self._label(host, labels)
+        yield
+        for host in self.members:
+            self._label(host, dict.fromkeys(pages, "allowed"))
+
+    def _label(self, host: Host, labels: dict[str, str]) -> None:
+        options = [f"--label-add={name}={value}" for name, value in labels.items()]
+        retry(partial(self.shoal, "node", "update", *options, host.name))
+
+    def block_starts(self) -> None:
+        """Keep new stateless tasks from becoming ready, like an application that starts slowly."""
+        self.are_starts_blocked = True
+        for host in self.members:
+            host.run("touch", f"{_STARTUP_DIRECTORY}/blocked")
+
+    def unblock_starts(self) -> None:
+        if self.are_starts_blocked:
+            for host in self.members:
+                host.run("rm", f"{_STARTUP_DIRECTORY}/blocked")
+        self.are_starts_blocked = False
+
+    def run_status(self, host: Host) -> tuple[int, str]:
+        """Return the exit code and the JSON output of `shoal status`. It prints no report if it reaches no manager."""
+        command = self.outside(sys.executable, "-m", "shoal", "-H", host.url, "status", "--json", STACK)
+        result = subprocess.run(command, capture_output=True, text=True, input="", timeout=TIMER_ALLOWANCE, check=False)
+        return result.returncode, result.stdout
+
+
+def _require_task(host: Host, service: str) -> None:
+    require(service_containers(host, service), f"{service} does not run on {host.name}")
+
 
 @contextmanager
-def disturbed_site(topology: Topology, disk: Path, release: str | None) -> Iterator[DisturbedSite]:
-    """Start the hosts and the registry of a site that is not created yet. `release` is the commit that the daemons run."""
+def disturbed_site(
+    topology: Topology, disk: Path, release: str | None, *, has_nat: bool = True
+) -> Iterator[DisturbedSite]:
+    """Start the hosts and the registry of a site that is not created yet.
+
+    `release` is the commit that the daemons run. With `has_nat`, the first server is behind 1:1 NAT.
+    """
     with (
         booted_lab(
             managers=topology.managers,
@@ -111,12 +236,15 @@ def disturbed_site(topology: Topology, disk: Path, release: str | None) -> Itera
             flags=["--insecure-registries", UPSTREAM],
             disk=DISK_SIZE,
             disks=str(disk),
+            boot_ids=True,
         ) as cluster_lab,
         upstream(cluster_lab) as registry,
         warm.use_fork_server(),
     ):
         site = DisturbedSite(cluster_lab, registry)
-        site.nat_host.put_behind_nat("one-to-one")
+        if has_nat:
+            site.nat_host = cluster_lab.hosts[0]
+            site.nat_host.put_behind_nat("one-to-one")
         for host in cluster_lab.hosts:
             if release:
                 host.install(release)
