@@ -36,7 +36,7 @@ SEPARATE_SUITES := apps dashboard databases projects release servers vms
 
 .PHONY: setup update-constraints demo demo-single dashboard docs lab lab-vms lint unit compiled
 .PHONY: test test-all test-remainder test-simulations test-integration test-dashboard test-wheel test-vm-smoke
-.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-builds test-compose test-databases test-deploys test-debian test-disturbances test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
+.PHONY: test-release test-aging test-alerts test-ansible test-apps test-arm64 test-builds test-compose test-databases test-deploys test-debian test-disturbances test-failure-table test-haproxy test-labs test-node test-platforms test-postgres-ha test-projects test-released test-s3 test-sequences test-server-life test-servers test-traefik test-windows test-workflow test-vms
 .PHONY: test-gate test-promises test-first-site test-cgroup-v2 test-host-profiles
 # The targets share .venv, apt and the processors.
 .NOTPARALLEL:
@@ -95,7 +95,7 @@ test-all: test test-remainder
 test-remainder: docs test-simulations test-integration test-dashboard test-wheel
 
 # Everything else, including the searches on fresh seeds. It takes several hours, and runs weekly.
-test-release: test-gate test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-servers test-traefik test-windows test-workflow test-vms
+test-release: test-gate test-host-profiles test-platforms test-labs test-aging test-arm64 test-builds test-compose test-node test-ansible test-alerts test-debian test-haproxy test-apps test-databases test-postgres-ha test-deploys test-projects test-released test-s3 test-sequences test-disturbances test-server-life test-failure-table test-servers test-traefik test-windows test-workflow test-vms
 
 # Blocks a release: one fixed scenario for each promise of the README. None may be skipped.
 test-gate: export SHOAL_RELEASE_GATE := true
@@ -263,7 +263,7 @@ test-databases:
 	$(PY) -m tests.databases.operations mariadb --tour
 
 # Reboots, restores and replaces servers at random: STEPS events each on two and three servers, on fresh seeds.
-# Then applies DISTURBANCES that Shoal must not turn into an outage, to each of four clusters.
+# Then applies DISTURBANCES that must neither cause an outage nor let one last, to each of four clusters.
 STEPS := 50
 DISTURBANCES := 20
 test-server-life:
@@ -275,6 +275,11 @@ test-server-life:
 	$(PY) -m tests.databases.operations disturbances --servers 3 --steps $(DISTURBANCES)
 	$(PY) -m tests.databases.operations disturbances --servers 3 --managers 1 --steps $(DISTURBANCES)
 	$(PYTEST) tests/databases/life
+
+# Verifies each row of the manual's failure table. The scenarios mostly wait for timeouts, so four run at a time.
+test-failure-table:
+	@packaging/setup databases
+	$(PYTEST) -n 4 --maxschedchunk 1 -rP tests/databases/predictions
 
 # Runs the guides' procedures in random order on one cluster, on a fresh seed. Then tests that each check can fail.
 PROCEDURES := 100

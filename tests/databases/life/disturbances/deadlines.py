@@ -7,9 +7,7 @@ from typing import NamedTuple
 from examples.lab.host import Host
 from tests.databases.life.disturbances.recording import Sample, StatusReport, Visits
 from tests.databases.life.site import require
-
-RECOVERY_DEADLINE = 20  # seconds until a stateless service is back, without its start time
-STATUS_DEADLINE = 20  # seconds of silence after which `status` must know
+from tests.harness.stop_exceptions import RECOVERY_DEADLINE, STATUS_DEADLINE
 
 
 class Outage(NamedTuple):

@@ -1,5 +1,6 @@
 """Judges a disturbance in both directions: Shoal must not do worse than doing nothing, and must replace a dead server on time."""
 
+import math
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -20,7 +21,7 @@ from tests.databases.life.invariants import CURL, InvariantViolation
 from tests.databases.life.site import log, require, retry
 from tests.databases.row_cluster import VOLUME
 from tests.harness.lab import service_containers
-from tests.harness.stop_exceptions import FAILOVER_AFTER, StopException
+from tests.harness.stop_exceptions import StopException
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
 START_TIME = 2  # seconds until a new stateless task passes its first check, on an idle machine
@@ -65,8 +66,9 @@ class Oracle:
         self.replica = retry(site.find_replica)
         self._replicated_until = replicated_until
         self._tasks = retry(self._read_converged_tasks)
-        self._granted: set[tuple[StopException, Host]] = set()
-        self._powered_off: set[Host] = set()
+        self._granted: dict[tuple[StopException, Host], float] = {}  # the duration from which each applies
+        self._duration = 0.0  # of the disturbance, until all servers were ready again
+        self.powered_off: set[Host] = set()
         self._may_move_volume = False
         self._samples: list[Sample] = []
 
@@ -82,13 +84,16 @@ class Oracle:
 
     # -- during a disturbance
 
-    def grant(self, exception: StopException, hosts: Iterable[Host]) -> None:
-        """Allow the exception's action on these hosts, until the current step ends."""
-        self._granted |= {(exception, host) for host in hosts}
+    def grant(self, exception: StopException, hosts: Iterable[Host], *, after: float = 0) -> None:
+        """Allow the exception's action on these hosts in the current step, if the disturbance lasts for `after` seconds."""
+        self._granted |= {(exception, host): after for host in hosts}
+
+    def _is_granted(self, exception: StopException, host: Host) -> bool:
+        return self._duration >= self._granted.get((exception, host), math.inf)
 
     def expect_power_off(self, hosts: Iterable[Host]) -> None:
         """Record that the tasks of these hosts end without Shoal's fault."""
-        self._powered_off.update(hosts)
+        self.powered_off.update(hosts)
 
     def expect_clean_shutdown(self, host: Host) -> None:
         self.expect_power_off([host])
@@ -111,13 +116,13 @@ class Oracle:
             with self.checking(Guarantee.RECOVERY):
                 for host in site.members:
                     retry(partial(site.require_ready, host))
-                duration = time.monotonic() - started_at
+                self._duration = time.monotonic() - started_at
                 retry(self._read_converged_tasks)
                 site.unblock_starts()
                 retry(self._require_pages)
                 survivors = retry(self._read_converged_tasks)
 
-        has_failed_over = self._check_failover(duration)
+        has_failed_over = self._check_failover()
         self._check_nothing_froze()
         self._check_tasks_survived(self._tasks, survivors, has_failed_over=has_failed_over)
         self._check_replacements_came_first()
@@ -187,12 +192,11 @@ class Oracle:
             require(counts[service] == replicas, f"{service} has {counts[service]} tasks instead of {replicas}")
         return running
 
-    def _check_failover(self, duration: float) -> bool:
-        """Return whether the volume has failed over, in a disturbance that took this long until all servers were ready."""
+    def _check_failover(self) -> bool:
+        """Return whether the volume has failed over."""
         volume = retry(self._site.volume)
         has_moved = volume["Home"] != self.primary.name
-        may_fail_over = (StopException.FAILOVER, self.primary) in self._granted and duration >= FAILOVER_AFTER
-        if has_moved and may_fail_over:
+        if has_moved and self._is_granted(StopException.FAILOVER, self.primary):
             self._count_exception(StopException.FAILOVER, f"the volume has failed over to {volume['Home']}")
             if volume["Losses"]:
                 self._site.shoal("volume", "ack", VOLUME)
@@ -205,7 +209,7 @@ class Oracle:
 
     def _check_nothing_froze(self) -> None:
         was_frozen = any(sample.is_frozen for sample in self._samples)
-        if was_frozen and (StopException.FREEZE, self.primary) in self._granted:
+        if was_frozen and self._is_granted(StopException.FREEZE, self.primary):
             self._count_exception(StopException.FREEZE, f"{DATABASE} was frozen")
             return
         with self.checking(Guarantee.NO_FREEZE):
@@ -215,11 +219,11 @@ class Oracle:
         self, tasks: Collection[RunningTask], running: Collection[RunningTask], *, has_failed_over: bool
     ) -> None:
         for task in sorted(tasks, key=lambda task: task.service, reverse=True):
-            if task.host in self._powered_off or (has_failed_over and task.service == DATABASE):
+            if task.host in self.powered_off or (has_failed_over and task.service == DATABASE):
                 continue
 
             is_stateless = task.service in self._site.stateless_services
-            if task not in running and is_stateless and (StopException.DEAD_HOST, task.host) in self._granted:
+            if task not in running and is_stateless and self._is_granted(StopException.DEAD_HOST, task.host):
                 self._count_exception(StopException.DEAD_HOST, f"{task.service} on {task.host.name} was replaced")
                 continue
             with self.checking(Guarantee.JOB_SURVIVES if task.service == JOB else Guarantee.NO_STOP):
@@ -233,7 +237,7 @@ class Oracle:
         """Check that each stateless service always had as many web servers as the disturbance itself left it. There is no exception."""
         first = self._samples[0]
         for service in self._site.stateless_services:
-            spared = sum(task.service == service and task.host not in self._powered_off for task in self._tasks)
+            spared = sum(task.service == service and task.host not in self.powered_off for task in self._tasks)
             with self.checking(Guarantee.REPLACED_FIRST):
                 for sample in self._samples:
                     count = sum(instance.service == service for instance in sample.instances)

@@ -11,7 +11,7 @@ from examples.lab.host import Host, ProcessScope
 from examples.lab.layout import OUTSIDE, PRIVATE_GATEWAY
 from tests.databases.life.disturbances.oracle import Oracle
 from tests.databases.life.disturbances.site import DisturbedSite
-from tests.harness.stop_exceptions import DEAD_HOST_GRACE_PERIOD, FREEZE_AFTER, StopException
+from tests.harness.stop_exceptions import DEAD_HOST_GRACE_PERIOD, FAILOVER_AFTER, FREEZE_AFTER, NODE_WAIT, StopException
 
 LATE_NETWORK_DELAY = 10  # seconds between a daemon's start and that of its network
 
@@ -154,15 +154,17 @@ class Outages:
             self._oracle.grant(StopException.FREEZE, [primary])
 
     def _grant_replacements(self, main_side: Sequence[Host], silent: Sequence[Host]) -> None:
-        if self._can_give_up(main_side) and not self._site.are_starts_blocked:
-            self._oracle.grant(StopException.DEAD_HOST, silent)
+        if self._site.is_quorum(main_side) and not self._site.are_starts_blocked:
+            after = max(DEAD_HOST_GRACE_PERIOD, self._cut_off_wait(main_side))
+            self._oracle.grant(StopException.DEAD_HOST, silent, after=after)
 
     def _grant_failover(self, main_side: Sequence[Host]) -> None:
-        if self._can_give_up(main_side) and self._oracle.primary not in main_side:
-            self._oracle.grant(StopException.FAILOVER, [self._oracle.primary])
+        primary = self._oracle.primary
+        if self._site.is_quorum(main_side) and primary not in main_side:
+            after = max(FAILOVER_AFTER, self._cut_off_wait(main_side))
+            self._oracle.grant(StopException.FAILOVER, [primary], after=after)
 
-    def _can_give_up(self, main_side: Sequence[Host]) -> bool:
-        """Return whether these servers may mark the others down. An only manager that loses several workers has to wait."""
-        site = self._site
-        is_manager_alone = len(main_side) == 1 and site.size > 2
-        return site.is_quorum(main_side) and not is_manager_alone
+    def _cut_off_wait(self, quorum: Sequence[Host]) -> float:
+        """Return how long these servers must assume that they are the ones cut off, as an only manager that loses several workers must."""
+        has_lost_several_workers = len(quorum) == 1 and self._site.size > 2
+        return NODE_WAIT if has_lost_several_workers else 0

@@ -25,12 +25,11 @@ from tests.harness.upstream import UPSTREAM, Upstream, upstream
 DATABASE = f"{STACK}_db"
 JOB = f"{STACK}_report"
 WEB = f"{STACK}_web"
-RETRIED_JOB = "batch"
+CACHE = "cache"
 DISK_SIZE = 4 << 30  # bytes
 
-# A job's process is recognized by how long it sleeps.
-_JOB_COMMANDS = {JOB: ["sleep", "1000d"], RETRIED_JOB: ["sleep", "2000d"]}
-_STARTUP_DIRECTORY = "/etc/startup"  # on each server; no stateless task finishes starting while it contains `blocked`
+_JOB_COMMAND = ["sleep", "1000d"]
+_STARTUP_DIRECTORY = "/etc/startup"  # on each server; no web server finishes starting while it contains `blocked`
 
 
 def route_hostname(service: str) -> str:
@@ -44,16 +43,21 @@ def identify_service(command: Sequence[str]) -> str:
             return service
         case [program, "-D", "/data/db", *_] if program.endswith("/postgres"):
             return DATABASE
-    return next((job for job, job_command in _JOB_COMMANDS.items() if command == job_command), "")
+    return JOB if command == _JOB_COMMAND else ""
 
 
-def _stateless_service(service: str, busybox: str, setup: str) -> dict[str, Any]:
-    """Return a compose service that runs the shell command `setup`, and then serves /www."""
+def _server_command(service: str, busybox: str) -> list[str]:
+    """Return the command of a web server, which serves the image's /www or an empty page."""
     wait = f"while [ -e /startup/blocked ]; do {busybox} sleep 0.2; done"
+    create_page = f"{busybox} mkdir -p /www; {busybox} touch /www/index.html"
+    return [busybox, "sh", "-c", f"{wait}; {create_page}; exec {busybox} httpd -f -h /www -r {service}"]
+
+
+def _stateless_service(service: str, busybox: str) -> dict[str, Any]:
     return {
         "init": True,
         "restart": "always",
-        "command": [busybox, "sh", "-c", f"{wait}; {setup}; exec {busybox} httpd -f -h /www -r {service}"],
+        "command": _server_command(service, busybox),
         "volumes": [f"{_STARTUP_DIRECTORY}:/startup:ro"],
         "x-shoal": {"web": {"address": f"http://{route_hostname(service)}", "port": 80}},
     }
@@ -70,8 +74,9 @@ class Topology(NamedTuple):
 class DisturbedSite(Site):
     """The first server is a manager. The last one is the volume's primary, and the one before it has the replica."""
 
-    def __init__(self, cluster_lab: ClusterLab, registry: Upstream) -> None:
+    def __init__(self, cluster_lab: ClusterLab, registry: Upstream, copies: int) -> None:
         super().__init__(cluster_lab, registry, len(cluster_lab.hosts))
+        self._copies = copies
         self.nat_host: Host | None = None
         self.pages = {f"{STACK}_page{number}": host for number, host in enumerate(cluster_lab.hosts, 1)}
         self.stateless_services = [WEB, *self.pages]
@@ -128,7 +133,7 @@ class DisturbedSite(Site):
 
     def deploy(self) -> None:
         """Deploy a new release of the site, and leave the other services unchanged."""
-        web = _stateless_service(WEB, "/busybox", setup=":") | {
+        web = _stateless_service(WEB, "/busybox") | {
             "build": ".",
             "healthcheck": {
                 "test": ["CMD", "/busybox", "wget", "-qO-", "http://127.0.0.1/"],
@@ -141,20 +146,20 @@ class DisturbedSite(Site):
         report = {
             "image": self.external_image,
             "init": True,
-            "command": _JOB_COMMANDS[JOB],
+            "command": _JOB_COMMAND,
             "x-shoal": {"schedule": "0 3 29 2 *"},  # runs are started by command
         }
         pages = {page.removeprefix(f"{STACK}_"): self._page_service(page) for page in self.pages}
         self._deploy_services({"db": self._database_service(), "report": report, "web": web, **pages})
 
     def _page_service(self, page: str) -> dict[str, Any]:
-        return _stateless_service(page, "busybox", setup="mkdir -p /www; echo ok >/www/index.html") | {
+        return _stateless_service(page, "busybox") | {
             "image": self.external_image,
             "deploy": {"placement": {"constraints": [f"node.labels.{page}==allowed"]}},
         }
 
     def _deploy_services(self, services: dict[str, object]) -> None:
-        self._deploy(services, {"x-shoal": {"copies": 1}})
+        self._deploy(services, {"x-shoal": {"copies": self._copies}})
 
     def start_missing_jobs(self) -> None:
         """Start runs until each server has one. The scheduler spreads them."""
@@ -165,13 +170,22 @@ class DisturbedSite(Site):
     def _servers_without_job(self) -> list[str]:
         return [host.name for host in self.members if not service_containers(host, JOB)]
 
-    def start_retried_job(self) -> None:
-        """Start a job with a task on each server. Its tasks are not stateless, but can be replaced on any server."""
-        options = "--mode", "replicated-job", "--replicas", str(self.size), "--restart-condition", "on-failure"
-        image_and_command = self.external_image, *_JOB_COMMANDS[RETRIED_JOB]
-        self.shoal("service", "create", "--detach", "--init", "--name", RETRIED_JOB, *options, *image_and_command)
+    def start_cache(self) -> None:
+        """Start a service with a task on each server. It writes to a volume, so it is not stateless, but nothing ties it to a server."""
+        options = (
+            f"--name={CACHE}",
+            f"--replicas={self.size}",
+            "--init",
+            "--mount=type=volume,target=/cache",
+            f"--mount=type=bind,source={_STARTUP_DIRECTORY},target=/startup,readonly",
+            "--health-cmd=wget -qO- http://127.0.0.1/",
+            "--health-start-interval=1s",
+            "--health-start-period=10m",
+            "--update-monitor=1s",
+        )
+        self.shoal("service", "create", "--quiet", *options, self.external_image, *_server_command(CACHE, "busybox"))
         for host in self.members:
-            retry(partial(_require_task, host, RETRIED_JOB))
+            _require_task(host, CACHE)
 
     def restore_placement(self) -> None:
         """Return the volume and the pages to their servers, so that every step starts with the same layout."""
@@ -199,7 +213,7 @@ class DisturbedSite(Site):
         retry(partial(self.shoal, "node", "update", *options, host.name))
 
     def block_starts(self) -> None:
-        """Keep new stateless tasks from becoming ready, like an application that starts slowly."""
+        """Keep new web servers from becoming ready, like an application that starts slowly."""
         self.are_starts_blocked = True
         for host in self.members:
             host.run("touch", f"{_STARTUP_DIRECTORY}/blocked")
@@ -223,7 +237,7 @@ def _require_task(host: Host, service: str) -> None:
 
 @contextmanager
 def disturbed_site(
-    topology: Topology, disk: Path, release: str | None, *, has_nat: bool = True
+    topology: Topology, disk: Path, *, release: str | None = None, copies: int = 1, has_nat: bool = True
 ) -> Iterator[DisturbedSite]:
     """Start the hosts and the registry of a site that is not created yet.
 
@@ -241,7 +255,7 @@ def disturbed_site(
         upstream(cluster_lab) as registry,
         warm.use_fork_server(),
     ):
-        site = DisturbedSite(cluster_lab, registry)
+        site = DisturbedSite(cluster_lab, registry, copies)
         if has_nat:
             site.nat_host = cluster_lab.hosts[0]
             site.nat_host.put_behind_nat("one-to-one")
