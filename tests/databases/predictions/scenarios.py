@@ -6,14 +6,16 @@ from typing import NamedTuple
 
 from tests.databases.life.disturbances.outages import Outages
 from tests.databases.life.disturbances.site import DisturbedSite, Topology
-from tests.harness.stop_exceptions import FAILOVER_AFTER, HUNG_DISK_AFTER
+from tests.harness.stop_exceptions import FAILOVER_AFTER, HUNG_DISK_AFTER, SILENT_NODE_GRACE_PERIOD
+from worker.disk.hangs import PROBE_INTERVAL
 
 # The first server is a manager. The last one is the volume's primary, and the one before it has the replica.
 TWO_SERVERS = Topology(servers=2, managers=1)
 TWO_WORKERS = Topology(servers=3, managers=1)
 THREE_MANAGERS = Topology(servers=3, managers=3)
 
-_PAST_FAILOVER = FAILOVER_AFTER + 20  # seconds after which a wrong failover would have happened
+_PAST_REPLACEMENT = SILENT_NODE_GRACE_PERIOD + 10  # seconds after which a wrong replacement would have started
+_PAST_FAILOVER = FAILOVER_AFTER + 10  # seconds after which a wrong failover would have happened
 
 
 class Scenario(NamedTuple):
@@ -28,12 +30,6 @@ class Scenario(NamedTuple):
 
 # The longest come first, so that parallel processes finish together.
 SCENARIOS = {
-    "only-manager-reboots": Scenario(
-        ["The only manager reboots cleanly"],
-        TWO_SERVERS,
-        lambda outages, site: outages.clean_shutdown(site.managers[0]),
-        min_duration=_PAST_FAILOVER,
-    ),
     "worker-dies": Scenario(
         ["A worker, or one of three managers, loses power", "The node of a run without retries stays down"],
         TWO_WORKERS,
@@ -46,10 +42,10 @@ SCENARIOS = {
         copies=2,
     ),
     "manager-loses-address": Scenario(
-        ["The only manager loses its IP address"],
+        ["The only manager loses its IP address for under 5 minutes"],
         TWO_WORKERS,
         lambda outages, site: outages.address_loss(site.managers[0]),
-        checks_return=False,
+        min_duration=_PAST_FAILOVER,
     ),
     "disk-hangs": Scenario(
         ["A disk hangs or turns read-only"],
@@ -67,14 +63,14 @@ SCENARIOS = {
         ["A disk is full"],
         TWO_SERVERS,
         lambda outages, site: outages.full_disk(site.members[-1]),
-        min_duration=HUNG_DISK_AFTER + _PAST_FAILOVER,
+        min_duration=HUNG_DISK_AFTER + PROBE_INTERVAL + _PAST_FAILOVER,
         checks_return=False,
     ),
     "manager-disk-hangs": Scenario(
         ["The only manager's disk hangs or is full"],
         TWO_SERVERS,
         lambda outages, site: outages.disk_stall(site.managers[0]),
-        min_duration=HUNG_DISK_AFTER + _PAST_FAILOVER,
+        min_duration=HUNG_DISK_AFTER + PROBE_INTERVAL + _PAST_FAILOVER,
     ),
     "manager-disk-is-full": Scenario(
         ["The only manager's disk hangs or is full"],
@@ -104,6 +100,12 @@ SCENARIOS = {
         lambda outages, site: outages.cut(site.managers[0]),
         min_duration=_PAST_FAILOVER,
     ),
+    "only-manager-reboots": Scenario(
+        ["The only manager reboots cleanly within 10 minutes"],
+        TWO_SERVERS,
+        lambda outages, site: outages.clean_shutdown(site.managers[0]),
+        min_duration=_PAST_FAILOVER,
+    ),
     "only-manager-dies": Scenario(
         ["The only manager loses power, and has no replica"],
         TWO_WORKERS,
@@ -114,25 +116,24 @@ SCENARIOS = {
         ["The only manager loses power, and has the replica"],
         TWO_SERVERS,
         lambda outages, site: outages.power_loss(site.managers),
-        min_duration=_PAST_FAILOVER,
+        min_duration=_PAST_REPLACEMENT,
     ),
     "quorum-is-lost": Scenario(
         ["Two managers lose power"],
         THREE_MANAGERS,
         lambda outages, site: outages.power_loss(site.members[:-1]),
-        min_duration=_PAST_FAILOVER,
+        min_duration=_PAST_REPLACEMENT,
     ),
     "short-cut": Scenario(
         ["A node is cut off, but returns before anything replaces it"],
         TWO_SERVERS,
         lambda outages, site: outages.cut(site.members[-1]),
-        min_duration=20,
+        min_duration=_PAST_REPLACEMENT,
         has_slow_starts=True,
     ),
     "node-reboots": Scenario(
         ["A worker, or one of three managers, reboots cleanly"],
         THREE_MANAGERS,
         lambda outages, site: outages.clean_shutdown(site.members[-1]),
-        min_duration=30,
     ),
 }

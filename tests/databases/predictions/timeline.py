@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from examples.lab.host import Host
 from examples.lab.processes import load_factor
+from manager.dispatcher.heartbeat_acks import CONFIRM_INTERVAL
 from manager.dispatcher.liveness import MIN_HEARTBEAT_INTERVAL
 from tests.databases.life.disturbances.recording import Instance, Sample
 from tests.databases.life.disturbances.site import DATABASE, JOB, DisturbedSite
@@ -13,6 +14,9 @@ from tests.databases.predictions.table import Action, Prediction, Workload
 
 TIMER_SLACK = 15  # seconds by which an action may be late, for polls, elections and disk probes
 START_SLACK = 5  # seconds that a task may take to start, on an idle machine
+MAX_ACK_LAG = (
+    2 * CONFIRM_INTERVAL
+)  # seconds from the last acknowledged heartbeat, which starts a lease, to the last one sent
 
 
 class Timeline:
@@ -44,7 +48,8 @@ class Timeline:
 
         for prediction in predictions:
             for action, delay in prediction.delays.items():
-                self._require_timely(prediction, action, earliest=delay, latest=delay + _slack())
+                earliest = delay - MAX_ACK_LAG if action in (Action.PAUSE, Action.STOP) else delay
+                self._require_timely(prediction, action, earliest, latest=delay + _slack())
         for workload in {prediction.workload for prediction in predictions}:
             self._require_no_other_action(workload, predictions)
         self.check_survival(predictions)
