@@ -41,6 +41,7 @@ jobs:
           - test-sequences
           - test-disturbances
           - test-server-life
+          - test-failure-table
           - test-servers
           - test-traefik
           - test-vms
