@@ -155,6 +155,7 @@ async def _serve(
             heartbeat_age=dispatcher.heartbeat_age,
             contact_age=dispatcher.contact_age,
             leader_age=dispatcher.leader_age,
+            has_reconnected=dispatcher.has_reconnected,
             image_retention=retention,
             keep_values=partial(keep_rotated_values, vault),
         )

@@ -12,11 +12,14 @@ from common.model.policy import (
     Plain,
     RunsCode,
 )
+from common.model.service import SECOND
 from common.model.slot_pin import AnonymousVolume
 
 DEFAULT_FAILOVER_AFTER = 60 * 10**9  # nanoseconds
 FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration, so that workers of earlier releases do not fence either
-REBOOT_ALLOWANCE = 600.0  # seconds for which a primary keeps its lease after the only manager has shut down cleanly
+# Multiplies the failover timeout if the primary is probably booting with newer data, or may rely on the only manager's promise for a
+# reboot. That promise lasts no longer, so this wait protects the primary even if a restored disk has forgotten the promise.
+OUTAGE_TIMEOUT_FACTOR = 5
 BACKUP_ERROR_PREFIX = "backup: "  # distinguishes errors of backups in `VolumeState.error`
 
 
@@ -263,6 +266,11 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     timeout_change: TimeoutChange | None = None
     failover_wait: FailoverWait | None = None
     failover_request: FailoverRequest | None = None
+
+    @property
+    def reboot_allowance(self) -> float:
+        """Return the seconds for which the primary can renew its lease after the only manager has shut down cleanly."""
+        return self.spec.failover_after / SECOND * (OUTAGE_TIMEOUT_FACTOR - 1)
 
     @property
     def failover_timeout(self) -> int:

@@ -138,6 +138,10 @@ class Dispatcher:
         """See NodeLiveness.contact_age."""
         return self._context.liveness.contact_age(node_id)
 
+    def has_reconnected(self, node_id: str) -> bool:
+        """See NodeLiveness.has_reconnected."""
+        return self._context.liveness.has_reconnected(node_id)
+
     def leader_age(self) -> float:
         """See NodeLiveness.leader_age."""
         return self._context.liveness.leader_age()

@@ -134,6 +134,7 @@ class NodeLiveness:
         # The ages on which failovers depend use the active clock.
         self._active_clock = ActiveTimeClock(clock)
         self._last_heartbeat_active: dict[str, float] = {}
+        self._reconnected: set[str] = set()  # node IDs
         self._contact_start: dict[str, float] = {}  # end of each node's last silence
         self._max_contact_gap = DEFAULT_GRACE_PERIOD  # a longer silence interrupts the contact with a node
         self._term = 0
@@ -162,6 +163,13 @@ class NodeLiveness:
         if self.heartbeat_age(node_id) > self._max_contact_gap:
             self._contact_start[node_id] = self._active_clock()
         self._last_heartbeat_active[node_id] = self._active_clock()
+
+    def record_session_heartbeat(self, node_id: str) -> None:
+        self._reconnected.add(node_id)
+
+    def has_reconnected(self, node_id: str) -> bool:
+        """Return whether the node has sent this process a heartbeat. Unlike a Hello, that proves that it has begun a session."""
+        return node_id in self._reconnected
 
     def _record_remote_heartbeat(self, node_id: str, now: float) -> None:
         times = self._times

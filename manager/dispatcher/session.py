@@ -200,6 +200,7 @@ class WorkerSession:
             self._context.forwarder.record_heartbeat(self.node_id)
         match message:
             case wire.Heartbeat():
+                self._context.liveness.record_session_heartbeat(self.node_id)
                 if self._started and message.at:
                     self._context.liveness.acks.record_heartbeat(self._heartbeat, message.at)
                 await self._handle_heartbeat()

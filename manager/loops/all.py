@@ -58,6 +58,7 @@ def create_control_loops(
     image_retention: ImageRetentionPolicy | None = None,
     keep_values: KeepValues | None = None,
     contact_age: Callable[[str], float] = lambda node_id: 0.0,
+    has_reconnected: Callable[[str], bool] = lambda node_id: False,
 ) -> list[ControlLoop]:
     """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
     usage = NodeLoadCache()
@@ -69,7 +70,7 @@ def create_control_loops(
         NodeWaitLoop(),
         SlotHostnameLoop(),
         VolumeLineageLoop(),
-        VolumePlacementLoop(LeaderAges(heartbeat_age, contact_age, leader_age)),
+        VolumePlacementLoop(LeaderAges(heartbeat_age, contact_age, leader_age, has_reconnected)),
         TraefikMiddlewareLoop(),
         ConstraintEnforcer(),
         OrderedStopLoop(),

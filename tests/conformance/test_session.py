@@ -10,17 +10,34 @@ import pytest
 from common.model import TaskState
 from common.protocol import wire
 from common.protocol.wire import Complete, Incremental, LogChunk, LogRequest
+from tests.harness.leases import make_volume_placement
 from tests.harness.sessions import SessionHarness
 from tests.harness.tasks import make_assignments, network, task
 from tests.harness.wait import eventually
 from worker.agent.base import ContainerPhase
 from worker.runtime.base import LogLine
+from worker.storage.fencing.held_promises import OfferedPromise, PromiseOffer
 from worker.volumes.pool.layout import VolumePoolLayout
 
 
 @pytest.fixture
 def world(tmp_path: Path) -> SessionHarness:
     return SessionHarness(tmp_path)
+
+
+async def test_new_session_ends_the_offered_promises(world: SessionHarness) -> None:
+    async with world.manager(), world.worker() as worker:
+        first = await world.next_session()
+        await first.receive()
+        held = worker.lease.held_promises
+        placement = make_volume_placement()
+        held.accept_offer("b", PromiseOffer(held.issue_ticket(), [OfferedPromise("data", placement.epoch, 300)]))
+        assert not held.list_nodes_without_offer(placement)
+
+        await first.socket.close()
+        second = await world.next_session()
+        await second.receive()
+        assert held.list_nodes_without_offer(placement) == ["b"]
 
 
 async def test_assigned_task_is_started_and_removed(world: SessionHarness) -> None:

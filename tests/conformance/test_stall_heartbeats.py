@@ -19,6 +19,7 @@ from tests.harness.wait import eventually
 from worker.agent.session import stall_heartbeats
 from worker.agent.session.stall_heartbeats import StallHeartbeats
 from worker.storage.fencing.deadline_file import read_fencing_deadlines
+from worker.storage.fencing.held_promises import OfferedPromise, PromiseOffer
 
 HELLO = wire.Hello(node_id="node", description=NodeDescription(hostname="box"), instance="run")
 PLACEMENT = make_volume_placement()
@@ -123,6 +124,16 @@ async def test_sole_node_keeps_sending_heartbeats(worker: StalledWorker, monkeyp
     async with worker.stall() as manager:
         for _ in range(3):
             assert isinstance(await manager.receive(), wire.Heartbeat)
+
+
+async def test_session_during_a_stall_ends_the_offered_promises(worker: StalledWorker) -> None:
+    held = worker.primary.lease.held_promises
+    held.accept_offer("b", PromiseOffer(held.issue_ticket(), [OfferedPromise("data", PLACEMENT.epoch, 300)]))
+    assert not held.list_nodes_without_offer(PLACEMENT)
+
+    async with worker.stall() as manager:
+        assert isinstance(await manager.receive(), wire.Heartbeat)
+        assert held.list_nodes_without_offer(PLACEMENT) == ["b"]
 
 
 async def test_lease_is_renewed_only_for_the_placements_that_the_node_has_applied(worker: StalledWorker) -> None:

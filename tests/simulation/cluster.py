@@ -84,6 +84,7 @@ class Simulation:
                 heartbeat_age=self.heartbeat_age,
                 contact_age=self.contact_age,
                 leader_age=self.leader_age,
+                has_reconnected=lambda node_id: True,
                 image_retention=retention,
                 keep_values=self.keep_values,
             )

@@ -213,7 +213,8 @@ class Manager(Host):
 
     def _reconcile_placements(self) -> None:
         liveness = self.liveness
-        loop = VolumePlacementLoop(LeaderAges(liveness.heartbeat_age, liveness.contact_age, liveness.leader_age))
+        ages = LeaderAges(liveness.heartbeat_age, liveness.contact_age, liveness.leader_age, liveness.has_reconnected)
+        loop = VolumePlacementLoop(ages)
         changes = loop.reconcile(self.view(), "home:data")
         if objects := [change.object for change in changes if isinstance(change, PutObject)]:
             self.world.commit(self, objects)
@@ -264,6 +265,7 @@ class Worker(Host):
         self.writer: Writer | None = None
         self._watchdog_wake_time = 0.0
         self.is_old_release = False  # it then never accepts a timeout or an offer, and releases no promise
+        self.misses_welcome = False  # a manager then receives its Hello, but no session begins
         self.disk_fails_until = 0.0  # it is stalled or full
         self.lease_clock = VolumeLeaseClock()
         self.placements = world.states[0].assigned_placements
@@ -465,8 +467,14 @@ class Worker(Host):
             and self.world.reaches_quorum(manager)
         ):
             manager.state = self.world.states[-1]  # read barrier
-            self.session, self._last_contact_at = Session(manager, self.world.generations[manager.name]), self.world.now
             manager.forwarder.record_heartbeat(self.name)
+            if not self.misses_welcome:
+                self._begin_session(manager)
+
+    def _begin_session(self, manager: Manager) -> None:
+        self.held_promises.begin_session()
+        self.session = Session(manager, self.world.generations[manager.name])
+        self._last_contact_at = self.world.now
 
     def _on_heartbeat(self, session: Session, sent_at: float, report: NodeReport) -> None:
         """Handle a heartbeat on the manager, as a dispatcher session does."""
@@ -474,6 +482,7 @@ class Worker(Host):
         if session.generation != self.world.generations[manager.name]:
             return
         manager.forwarder.record_heartbeat(self.name)
+        manager.liveness.record_session_heartbeat(self.name)
         manager.liveness.acks.record_heartbeat(session.heartbeat, sent_at)
         manager.record_report(self.name, report)
         if session.sent_placements != state.assigned_placements:

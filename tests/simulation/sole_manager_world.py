@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from common.errors import Conflict
 from common.model import SECOND, VolumePlacement
-from tests.simulation.fencing_world import FencingWorld, Host, NodeReport, Session, Worker, with_primary
+from tests.simulation.fencing_world import NODES, FencingWorld, Host, NodeReport, Session, Worker, with_primary
 from worker.storage.fencing.held_promises import OfferedPromise, OfferTicket, PromiseOffer
 from worker.storage.fencing.promise_offers import STALL_OFFER_INTERVAL
 
@@ -111,6 +114,11 @@ class Server(Worker):
 class SoleManagerWorld(FencingWorld):
     manager_names = ("m1",)
     has_one_manager = True  # as far as node b knows
+
+    def __init__(self, seed: int, folder: Path, timeouts: Sequence[str] = (), nodes: Sequence[str] = NODES) -> None:
+        super().__init__(seed, folder, timeouts, nodes)
+        node = self.states[-1].nodes["b"]
+        self._apply([replace(node, spec=replace(node.spec, role="manager"))])
 
     def create_worker(self, name: str) -> Server:
         return Server(self, name)

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from common.model.volume_placement import REBOOT_ALLOWANCE
+from common.model.node import CUT_OFF_MESSAGE
+from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from tests.simulation.fencing_faults import FaultInjector, about, seconds_until_failover, simulate
 from tests.simulation.fencing_world import SHORT_TIMEOUTS, VOLUMES
 from tests.simulation.sole_manager_world import Server, SoleManagerWorld
@@ -14,6 +15,7 @@ from worker.storage.fencing.held_promises import HeldPromises, PromiseReleaseRes
 from worker.storage.fencing.peer_lease_server import VolumePeerLeaseServer
 
 TIMEOUT = 60  # seconds
+OUTAGE_TIMEOUT = 300  # seconds
 FOREVER = float("inf")
 
 
@@ -153,7 +155,7 @@ def test_primary_keeps_writing_through_the_managers_outage(disturb, nodes: str, 
 def test_primary_is_fenced_if_the_manager_does_not_boot(tmp_path: Path) -> None:
     world = start_world(tmp_path)
     reboot_manager(world, FOREVER)
-    assert seconds_of_writing(world, 900) == about(REBOOT_ALLOWANCE)
+    assert seconds_of_writing(world, 900) == about(OUTAGE_TIMEOUT - TIMEOUT)
 
 
 @pytest.mark.parametrize("cause", ["power failure", "full disk", "old primary"])
@@ -188,14 +190,14 @@ def test_failover_waits_for_the_promise_if_the_primary_dies_during_the_reboot(tm
     wait_for_boot(world, "b")
     run(world, 20)
     assert world.states[-1].placement.failover_wait.promising_node == "b"
-    assert seconds_until_failover(world, 900) == about(REBOOT_ALLOWANCE + TIMEOUT - 20)
+    assert seconds_until_failover(world, 900) == about(OUTAGE_TIMEOUT - 20)
     assert world.server("b").is_writing
 
 
 def test_primary_that_reconnects_late_after_the_reboot_loses_nothing(tmp_path: Path) -> None:
     world = start_world(tmp_path)
     reboot_and_stay_cut_off(world)
-    assert seconds_of_writing(world, 400) >= 400
+    assert seconds_of_writing(world, 200) >= 200
     world.cut.clear()
     assert seconds_of_writing(world, 30) >= 30
     assert not world.failovers
@@ -211,6 +213,90 @@ def test_primary_that_reboots_under_a_promise_waits_for_the_manager(tmp_path: Pa
     run(world, 40)
     assert world.workers[0].is_writing
     assert not world.server("b").promises.promise_durations()
+
+
+# -- a restored disk has forgotten the promise for the reboot
+
+
+def reboot_from_snapshot(world: SoleManagerWorld, *, has_reservations: bool = False) -> None:
+    """Shut the manager down cleanly, and restore its disk. It boots 5 seconds later. Version 0.7.0 stored no reservations."""
+    file = world.server("b").promises.file
+    snapshot = file.read_bytes()
+    reboot_manager(world, 5)
+    while not world.server("b").is_off:
+        run(world, 0.1)
+    if has_reservations:
+        file.write_bytes(snapshot)
+    else:
+        file.unlink()
+
+
+@pytest.mark.parametrize("has_reservations", [False, True])
+def test_restored_manager_outwaits_the_promise_that_it_forgot(has_reservations: bool, tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_from_snapshot(world, has_reservations=has_reservations)
+    cut_off_primary(world)
+    wait_for_boot(world, "b")
+    assert seconds_until_failover(world, 900) == about(OUTAGE_TIMEOUT)
+    assert world.server("b").is_writing
+
+
+def test_restored_manager_waits_again_after_its_process_restarts(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_from_snapshot(world)
+    cut_off_primary(world)
+    run(world, 40)
+    world.restart_manager()
+    assert seconds_until_failover(world, 900) == about(OUTAGE_TIMEOUT)
+
+
+def test_primary_gives_up_the_forgotten_promise_when_it_reconnects(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_from_snapshot(world)
+    run(world, 30)
+    cut_off_primary(world)
+    assert seconds_until_failover(world, 900) == about(TIMEOUT)
+    assert world.server("b").is_writing
+
+
+def test_offer_that_arrives_after_the_reconnection_is_refused(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    world.held_kinds.add("offer")
+    reboot_from_snapshot(world)
+    run(world, 30)
+    world.deliver_held()
+    run(world, 1)
+    cut_off_primary(world)
+    assert seconds_until_failover(world, 900) == about(TIMEOUT)
+
+
+def test_hello_without_a_session_does_not_shorten_the_restored_managers_wait(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_from_snapshot(world)
+    world.server("a").misses_welcome = True
+    run(world, 30)
+    cut_off_primary(world)
+    assert seconds_until_failover(world, 900) == about(OUTAGE_TIMEOUT)
+
+
+def test_choice_during_the_restored_managers_wait_outwaits_the_forgotten_promise(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_from_snapshot(world)
+    cut_off_primary(world)
+    wait_for_boot(world, "b")
+    run(world, 10)
+
+    primary = world.states[-1].nodes["a"]
+    world._apply([replace(primary, status=replace(primary.status, state="ready", message=CUT_OFF_MESSAGE))])
+    view = world.states[-1].view(world.now)
+    liveness = world.managers[0].liveness
+    changes = choose_volume(
+        view, "data", ChooseVolumeRequest(node="b"), liveness.heartbeat_age, liveness.has_reconnected
+    )
+    world._apply([change.object for change in changes])
+    due_at = world.states[-1].placement.failover_request.due_at
+    assert (due_at - view.now).total_seconds() == about(OUTAGE_TIMEOUT - 10)
+    assert seconds_until_failover(world, 900) == about(OUTAGE_TIMEOUT - 10)
 
 
 # -- scenarios that end with a promotion at the earliest possible moment
@@ -248,6 +334,7 @@ def crash_without_a_reservation(world: SoleManagerWorld) -> None:
 
 
 def cut_off_after_the_release(world: SoleManagerWorld) -> None:
+    world.server("a").misses_welcome = True  # a new session would end the offer too
     reboot_manager(world, 30)
     wait_for_boot(world, "b")
     run(world, 10)

@@ -3,10 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from common.model import Node, ServiceSpec
+from common.model import Node, Service, ServiceSpec
 from common.reasons import Reason
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.findings.volumes import promotion_findings
+from manager.state.services.health import assess_health
 from manager.state.services.task_condition import find_task_reason
 from manager.state.volumes.repin import plan_repin
 from manager.store.base import DeleteObject, PutObject
@@ -80,6 +81,17 @@ def test_status_explains_why_a_chosen_replica_is_not_promoted_yet() -> None:
     site.cluster.commit(*choose_volume(site.cluster.view, "data", ChooseVolumeRequest(node="b")))
     [finding] = promotion_findings(site.cluster.view, site.volumes["data"].placement)
     assert finding.text.startswith("volume data becomes available within 630s, when the promise of node b")
+
+
+def test_service_names_the_promise_that_its_new_task_waits_for() -> None:
+    site = Site(DB)
+    report_promises(site, 300)
+    site.lose_primary(100)
+    site.cluster.commit(*choose_volume(site.cluster.view, "data", ChooseVolumeRequest(node="b")))
+    site.cluster.settle()
+
+    [service] = site.cluster.view.all(Service)
+    assert "volume data becomes available within 300s" in str(assess_health(site.cluster.view, service))
 
 
 def test_suggested_command_ends_the_tie() -> None:

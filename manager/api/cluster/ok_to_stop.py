@@ -14,7 +14,6 @@ from aiohttp import web
 from common.api import http
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.model.feature_gates import OFFERED_PROMISES
-from common.model.volume_placement import REBOOT_ALLOWANCE
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
 from manager.api.base import Endpoints
 from manager.scheduling.scheduler.filters import (
@@ -114,7 +113,7 @@ def check_replicated_volumes(state: ClusterCheckInput, node: Node) -> Iterator[D
         elif loses_quorum and _survives_reboot(view, placement, node):
             text = (
                 f"tasks that write to volume {name} on {describe_nodes(view, [placement.primary])} keep running if this "
-                f"node shuts down cleanly, but would be stopped if it stays off for {REBOOT_ALLOWANCE / 60:.0f} minutes"
+                f"node shuts down cleanly, but would be stopped if it stays off for {placement.reboot_allowance:.0f}s"
             )
             hint = "for longer maintenance, deploy the volume with `failover_after: never` until this node is back"
             yield DoctorFinding(level=WARNING, topic="volumes", text=text, next=hint)

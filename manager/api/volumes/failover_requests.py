@@ -6,22 +6,24 @@ takes effect.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from math import ceil, inf
 
 from msgspec.structs import replace
 
-from common.model import SECOND, Node, VolumePlacement, VolumeState
+from common.model import Node, VolumePlacement, VolumeState
 from common.model.volume_placement import FailoverRequest
-from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges
+from manager.loops.volumes.failover_decision import FailoverDecision, LeaderAges, seconds_until_fenced
 from manager.loops.volumes.failover_groups import decide_group_failovers
 from manager.state.lookup import node_name, summarize_names
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volumes import describe_promise_end, describe_requested_failover
 from manager.store.base import StoreView
 
-_ALL_TIMEOUTS_EXPIRED = LeaderAges(heartbeat_age=lambda _: inf, contact_age=lambda _: inf, leader_age=lambda: inf)
+_ALL_TIMEOUTS_EXPIRED = LeaderAges(
+    heartbeat_age=lambda _: inf, contact_age=lambda _: inf, leader_age=lambda: inf, has_reconnected=lambda _: True
+)
 
 
 def end_group_wait(view: StoreView, placement: VolumePlacement, node: Node) -> list[VolumePlacement]:
@@ -41,14 +43,20 @@ def cancel_group_requests(view: StoreView, placement: VolumePlacement) -> list[V
 
 
 def request_failover(
-    view: StoreView, placement: VolumePlacement, node: Node, *, empty: bool, silence: float
+    view: StoreView,
+    placement: VolumePlacement,
+    node: Node,
+    *,
+    empty: bool,
+    silence: float,
+    has_reconnected: Callable[[str], bool],
 ) -> list[VolumePlacement]:
     """Return the group with its requests, starting with this volume. `silence` is the age of the primary's last heartbeat."""
     request = FailoverRequest(node_id=node.id, empty=empty)
     group = [replace(placement, failover_request=request), *end_group_wait(view, placement, node)]
 
     leaving = _select_leaving(group, _predict_decisions(view, group))
-    timeout = max(member.failover_timeout for member in leaving) / SECOND
+    timeout = max(seconds_until_fenced(view, member, node.id, has_reconnected) for member in leaving)
     promised = max(_find_promised_seconds(member, node.id) for member in leaving)
     due_at = view.now + timedelta(seconds=max(timeout - silence, promised))
     return [

@@ -51,7 +51,8 @@ class VolumeChoiceApi(Endpoints):
         body, name = await http.read_json(request, ChooseVolumeRequest), request.match_info["name"]
 
         def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
-            changes = choose_volume(view, name, body, self._context.dispatcher.heartbeat_age)
+            dispatcher = self._context.dispatcher
+            changes = choose_volume(view, name, body, dispatcher.heartbeat_age, dispatcher.has_reconnected)
             return changes, _describe_pending_choice(view, name, changes)
 
         if messages := await self._context.transact(build):
@@ -61,7 +62,11 @@ class VolumeChoiceApi(Endpoints):
 
 
 def choose_volume(
-    view: StoreView, name: str, request: ChooseVolumeRequest, heartbeat_age: Callable[[str], float] = lambda _: 0.0
+    view: StoreView,
+    name: str,
+    request: ChooseVolumeRequest,
+    heartbeat_age: Callable[[str], float] = lambda _: 0.0,
+    has_reconnected: Callable[[str], bool] = lambda _: True,
 ) -> list[PutObject]:
     """Return the changes that make a node the volume's primary without copying any data. Raises NotFound, Conflict."""
     node, placement = require_object(view, Node, request.node), find_volume_placement(view, name)
@@ -76,7 +81,10 @@ def choose_volume(
 
     primary = view.get(Node, placement.primary)
     if primary is not None and primary.status.is_cut_off:
-        group = _choose_during_wait(view, placement, node, empty=request.empty, silence=heartbeat_age(primary.id))
+        silence = heartbeat_age(primary.id)
+        group = _choose_during_wait(
+            view, placement, node, empty=request.empty, silence=silence, has_reconnected=has_reconnected
+        )
         return [*map(PutObject, group)]
 
     if is_primary_available(view, placement) and not find_volume_conflict(view, name):
@@ -87,7 +95,13 @@ def choose_volume(
 
 
 def _choose_during_wait(
-    view: StoreView, placement: VolumePlacement, node: Node, *, empty: bool, silence: float
+    view: StoreView,
+    placement: VolumePlacement,
+    node: Node,
+    *,
+    empty: bool,
+    silence: float,
+    has_reconnected: Callable[[str], bool],
 ) -> list[VolumePlacement]:
     """Return the changed volumes of the group, whose primary is cut off. Raises Conflict."""
     if node.id == placement.primary:
@@ -97,7 +111,7 @@ def _choose_during_wait(
     awaits_no_timeout = placement.failover_timeout >= FAILOVER_NEVER or placement.released or placement.owner
     if awaits_no_timeout:
         return [switch_to_chosen_data(view, placement, node, empty=empty), *end_group_wait(view, placement, node)]
-    return request_failover(view, placement, node, empty=empty, silence=silence)
+    return request_failover(view, placement, node, empty=empty, silence=silence, has_reconnected=has_reconnected)
 
 
 def _describe_pending_choice(view: StoreView, name: str, changes: Sequence[PutObject]) -> list[str]:

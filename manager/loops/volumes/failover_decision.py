@@ -8,6 +8,7 @@ primary is unreachable therefore fail over together, or not at all:
 3. Each has a ready node with its newest replica, unless that node has timed out too. A volume that may start empty needs none.
 4. These nodes have been connected for MIN_CONTACT_AGE. If the leader was the one cut off, the primary reconnects in that time.
 5. None of them has promised the primary not to take over. It would delay its promotion, and the primary may still be writing.
+   A restored disk forgets that promise, so the only manager's node also outwaits any that the primary may not have given up.
 6. A primary that is cut off stays ready, and keeps its volumes until a user chooses another node for one of them (`FailoverRequest`).
    The chosen node replaces rules 1 and 3 for that volume, but no other rule. The other volumes fail over with it if the rules allow that.
 
@@ -20,11 +21,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from common.model import SECOND, Node, VolumePlacement, VolumeState
-from common.model.volume_placement import FAILOVER_NEVER, FailoverWait
+from common.model.volume_placement import FAILOVER_NEVER, OUTAGE_TIMEOUT_FACTOR, FailoverWait
 from manager.loops.volumes.volume_moves import is_reinstating
 from manager.scheduling.scheduler.failover_ties import describe_failover_tie
 from manager.scheduling.scheduler.replicas import failover_candidates, rank_failover_nodes
-from manager.state.volumes.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
+from manager.scheduling.scheduler.volume_topology import find_sole_manager
+from manager.state.volumes.final_syncs import has_missed_final_sync
 from manager.state.volumes.volume_lineage import describe_placement_conflict, find_orphaned_replica
 from manager.state.volumes.volumes import (
     describe_manual_failover,
@@ -47,11 +49,13 @@ class LeaderAges(NamedTuple):
     - `heartbeat_age`: a lower bound on the time since it last received a node's heartbeat.
     - `contact_age`: for how long it has continuously received a node's heartbeats.
     - `leader_age`: the time since its election.
+    - `has_reconnected`: whether a node has begun a session with this manager since the manager started.
     """
 
     heartbeat_age: Callable[[str], float]
     contact_age: Callable[[str], float]
     leader_age: Callable[[], float]
+    has_reconnected: Callable[[str], bool]
 
 
 class FailoverDecision(NamedTuple):
@@ -85,7 +89,7 @@ def decide_failover(
     others = [member for member in unreachable if member.spec.name not in chosen]
     decision = _replace_unreachable_primary(view, group, others, ages, {**promoted, **chosen})
     if chosen:
-        decision = _add_chosen_nodes(decision, unreachable, chosen, ages)
+        decision = _add_chosen_nodes(view, decision, unreachable, chosen, ages)
 
     successors = dict(decision.successors)
     delays = [decision.recheck_after]
@@ -103,6 +107,21 @@ def decide_failover(
         elif choice.node_id:
             successors[member.spec.name] = choice.node_id
     return decision._replace(successors=successors, recheck_after=min(filter(None, delays), default=0.0))
+
+
+def seconds_until_fenced(
+    view: StoreView, placement: VolumePlacement, successor_id: str, has_reconnected: Callable[[str], bool]
+) -> float:
+    """Return the seconds of silence after which the primary has stopped writing, even if the successor has forgotten a promise.
+
+    The only manager's node may have offered one before its reboot. The primary gives it up when it begins its next session.
+    """
+    timeout = placement.failover_timeout / SECOND
+    manager = find_sole_manager(view)
+    may_have_offered = manager is not None and manager.id == successor_id and successor_id in placement.states
+    if may_have_offered and not has_reconnected(placement.primary):
+        return timeout * OUTAGE_TIMEOUT_FACTOR
+    return timeout
 
 
 def _has_unreachable_primary(view: StoreView, placement: VolumePlacement) -> bool:
@@ -152,7 +171,11 @@ def _replace_unreachable_primary(
 
 
 def _add_chosen_nodes(
-    decision: FailoverDecision, unreachable: Sequence[VolumePlacement], chosen: Mapping[str, str], ages: LeaderAges
+    view: StoreView,
+    decision: FailoverDecision,
+    unreachable: Sequence[VolumePlacement],
+    chosen: Mapping[str, str],
+    ages: LeaderAges,
 ) -> FailoverDecision:
     """Extend the decision on the other volumes by those in `chosen`, which maps their names to the nodes that a user chose."""
     if decision.wait and not decision.wait.blocker:
@@ -164,7 +187,10 @@ def _add_chosen_nodes(
         wait = FailoverWait(timeout=timeout, promising_node=promising_node)
         return FailoverDecision(wait=wait, recheck_after=BLOCKED_POLL_INTERVAL)
 
-    delays = [member.failover_timeout / SECOND - ages.heartbeat_age(member.primary) for member in members]
+    delays = []
+    for member in members:
+        fenced_after = seconds_until_fenced(view, member, chosen[member.spec.name], ages.has_reconnected)
+        delays.append(fenced_after - ages.heartbeat_age(member.primary))
     delays += [MIN_CONTACT_AGE - ages.contact_age(node_id) for node_id in chosen.values()]
     if (remaining := max(delays)) > 0:
         return FailoverDecision(wait=decision.wait or FailoverWait(timeout=timeout), recheck_after=remaining)
@@ -226,17 +252,21 @@ def _timeout_for_replica(view: StoreView, placement: VolumePlacement, replica_id
 
     That is the case after a shutdown without the final sync, and after a cluster-wide outage. The signs of such an outage are
     that the replica's node has restarted, and that this leader has never heard from the primary. A user who requests
-    the failover has decided against that wait.
+    the failover has decided against that wait, but not against fencing.
     """
     timeout = placement.failover_timeout / SECOND
-    if not _is_silent(view, placement) or placement.failover_request:
+    if not _is_silent(view, placement):
         return timeout
+
+    fenced_after = seconds_until_fenced(view, placement, replica_id, ages.has_reconnected)
+    if placement.failover_request:
+        return fenced_after
 
     leader_age = ages.leader_age()  # read first, because both ages grow
     is_outage = placement.states[replica_id].restarted and ages.heartbeat_age(placement.primary) >= leader_age
     if is_outage or has_missed_final_sync(view, placement, replica_id):
         return timeout * OUTAGE_TIMEOUT_FACTOR
-    return timeout
+    return fenced_after
 
 
 def _replace_forgotten_primary(

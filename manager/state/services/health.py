@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
-from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus
+from common.model import EPOCH, Node, Service, Task, TaskState, UpdateStatus, VolumeState
 from common.model.node import MAX_CUT_OFF_WAIT
 from common.model.service import Dependency
 from common.reasons import PORT_WAITS, Reason
@@ -52,6 +52,7 @@ from manager.state.tasks.task_counts import (
     tasks_in_phase,
 )
 from manager.state.volumes.volumes import (
+    describe_promise_end,
     explain_volume_pinning,
     find_chosen_node,
     find_volume_placement,
@@ -414,7 +415,18 @@ def _assess_progress(view: StoreView, service: Service, counts: TaskCounts) -> A
 
 def _describe_pending_task(view: StoreView, service: Service) -> str:
     task = next(tasks_in_phase(view, service, "pending"), None)
-    return _PROGRESS_MESSAGES.get(task.status.state, "") if task else ""
+    if task is None:
+        return ""
+    return _describe_promise_wait(view, service, task) or _PROGRESS_MESSAGES.get(task.status.state, "")
+
+
+def _describe_promise_wait(view: StoreView, service: Service, task: Task) -> str:
+    """Name a volume that the task's node has promised not to take over yet, as after `volume choose`, or return ""."""
+    for name in pinned_volume_names(view, service, task, service.spec.task_template):
+        placement = find_volume_placement(view, name)
+        if placement and placement.states.get(task.node_id, VolumeState()).promise_seconds:
+            return f"volume {name} becomes available {describe_promise_end(view, placement, task.node_id)}"
+    return ""
 
 
 def _assess_starting_task(view: StoreView, service: Service) -> Assessment:

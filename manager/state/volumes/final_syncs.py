@@ -6,8 +6,6 @@ from common.model import Node, VolumePlacement
 from manager.state.volumes.volume_lineage import find_replica_states, has_current_replica
 from manager.store.base import StoreView
 
-OUTAGE_TIMEOUT_FACTOR = 5  # multiplies the failover timeout if the primary is probably booting, with newer data
-
 
 def has_final_sync(view: StoreView, placement: VolumePlacement, node_id: str) -> bool:
     """Return whether the node's replica has everything that the primary wrote before a clean shutdown."""

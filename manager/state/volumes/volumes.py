@@ -34,7 +34,7 @@ from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.model.slot_pin import AnonymousVolume
 from common.model.volume_copy import VOLUME
-from common.model.volume_placement import FAILOVER_NEVER, FailoverRequest, FailoverWait
+from common.model.volume_placement import FAILOVER_NEVER, OUTAGE_TIMEOUT_FACTOR, FailoverRequest, FailoverWait
 from common.project_paths import stack_of_project_volume
 from common.reasons import Reason
 from common.specs.project_mounts import is_unpinned_project_file
@@ -49,7 +49,7 @@ from common.specs.volume_placement import has_volume_affinity, is_global, is_pla
 from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import retained_versions, task_spec, task_template_at_version
-from manager.state.volumes.final_syncs import OUTAGE_TIMEOUT_FACTOR, has_missed_final_sync
+from manager.state.volumes.final_syncs import has_missed_final_sync
 from manager.state.volumes.slot_volumes import slot_volume_names
 from manager.state.volumes.volume_lineage import (
     describe_candidate_conflict,

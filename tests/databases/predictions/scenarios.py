@@ -101,7 +101,7 @@ SCENARIOS = {
         min_duration=_PAST_FAILOVER,
     ),
     "only-manager-reboots": Scenario(
-        ["The only manager reboots cleanly within 10 minutes"],
+        ["The only manager reboots cleanly within 4 minutes"],
         TWO_SERVERS,
         lambda outages, site: outages.clean_shutdown(site.managers[0]),
         min_duration=_PAST_FAILOVER,

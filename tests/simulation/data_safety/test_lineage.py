@@ -5,11 +5,11 @@ from collections.abc import Iterator
 import pytest
 
 from common.errors import Conflict, NotFound
+from common.model.volume_placement import OUTAGE_TIMEOUT_FACTOR
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from manager.dispatcher.volume_placements import volume_placement_for_node
 from manager.findings.finding import Kind
 from manager.scheduling.scheduler.replicas import DOWN_NODE_GRACE_PERIOD
-from manager.state.volumes.final_syncs import OUTAGE_TIMEOUT_FACTOR
 from tests.harness.findings import list_findings
 from tests.simulation.data_safety.machine import VOLUME
 from tests.simulation.data_safety.model import FAILOVER_AFTER, StackSettings

@@ -267,6 +267,7 @@ class Daemon:
                 await connection.close()
 
     async def _run_session(self, connection: ManagerConnection, dialer: ManagerDialer) -> None:
+        self.lease.held_promises.begin_session()
         self._assignments.begin_session()
         heartbeats = connection.send_heartbeats(
             self.lease.heartbeat_timestamp, self._describe, self._describe, lambda description: None

@@ -17,7 +17,6 @@ from tests.simulation.disturbances.world import World
 WORKING = "ok"  # the level that `shoal status` prints as "working"
 CHECK_INTERVAL = 1.0  # seconds
 OUTAGE_FAILOVER_AFTER = 5 * FAILOVER_AFTER  # seconds
-REBOOT_PROMISE = 600.0 + FAILOVER_AFTER  # seconds
 STATUS_INTERVAL = 5.0  # seconds between requests for the status, unless the store changes
 
 
@@ -46,7 +45,7 @@ class DeadlineMonitor:
 
     def allow_reboot_promise(self) -> None:
         """Let a failover wait for the promise of a rebooted only manager, because the primary has died without releasing it."""
-        self._promised_until = self._world.loop.now + REBOOT_PROMISE
+        self._promised_until = self._world.loop.now + OUTAGE_FAILOVER_AFTER
 
     async def run(self) -> None:
         while True:

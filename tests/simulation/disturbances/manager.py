@@ -51,6 +51,7 @@ class Manager:
         loops = create_control_loops(
             heartbeat_age=self.dispatcher.heartbeat_age,
             leader_age=self.dispatcher.leader_age,
+            has_reconnected=self.dispatcher.has_reconnected,
             contact_age=self.dispatcher.contact_age,
         )
         process.spawn(self.dispatcher.run())

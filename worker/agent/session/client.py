@@ -256,6 +256,7 @@ class ManagerSession:
         self, conn: ManagerConnection, agent: TaskAgent, processor: AssignmentProcessor, dialer: ManagerDialer
     ) -> None:
         """Exchange messages with the manager. Raises Unavailable or ConnectionError when the session ends."""
+        self.lease.held_promises.begin_session()
         self._assignment_set.begin_session()
         async with asyncio.TaskGroup() as group:
             logs = TaskLogSender(self.host, agent, group, conn.send)

@@ -113,6 +113,7 @@ class StallHeartbeats:
     async def _serve_session(self, address: str, hello: wire.Hello) -> None:
         self.require_working_disks()
         conn = await connect_to_manager(address, hello, self.membership.client_context(), CONNECT_TIMEOUT)
+        self.lease.held_promises.begin_session()
         heartbeats = conn.send_heartbeats(
             self.lease.heartbeat_timestamp, lambda: hello.description, lambda: None, lambda _: None
         )

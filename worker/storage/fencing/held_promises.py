@@ -3,6 +3,9 @@
 A promise is either requested by the primary or offered by a replica's node (promise_offers.py). An offered promise never extends
 a lease by itself. It only stands in for that node's response to each renewal, so no lease ends later than one failover timeout from
 now, and a daemon that restarts can safely forget it.
+
+A node whose disk is restored forgets its offers, and never asks for their release. Each new session therefore ends all offers, and
+until then the manager waits as long as an offer can last (manager/loops/volumes/failover_decision.py).
 """
 
 from __future__ import annotations
@@ -56,6 +59,7 @@ class PromiseReleaseResponse(msgspec.Struct, frozen=True):
 
 class _Offer(NamedTuple):
     epoch: int
+    issued_at: float
     expires_at: float
 
 
@@ -77,20 +81,27 @@ class HeldPromises:
         self._instance = random_object_id()
         self._created_at = clock()
         self._offers: dict[tuple[str, str], _Offer] = {}  # by node ID and volume name
+        self._session_began_at = 0.0
         self._released_at: dict[str, float] = {}  # by node ID
         self._renewals: dict[str, _Renewals] = {}  # by volume name
 
     def issue_ticket(self) -> OfferTicket:
         return OfferTicket(self._instance, self._clock())
 
+    def begin_session(self) -> None:
+        """End all offers and tickets. Call this after a manager's Welcome, before the first heartbeat. Any thread may call it."""
+        self._session_began_at = self._clock()
+
     def accept_offer(self, node_id: str, offer: PromiseOffer) -> None:
         """Raises Conflict if the node may already have ended these promises."""
         ticket = offer.ticket
-        released_at = self._released_at.get(node_id, 0.0)
-        if ticket.instance != self._instance or not released_at < ticket.issued_at <= self._clock():
+        ended_at = max(self._released_at.get(node_id, 0.0), self._session_began_at)
+        if ticket.instance != self._instance or not ended_at < ticket.issued_at <= self._clock():
             raise Conflict("promise refused: its ticket is outdated")
         for promise in offer.promises:
-            self._offers[node_id, promise.name] = _Offer(promise.epoch, ticket.issued_at + promise.seconds)
+            self._offers[node_id, promise.name] = _Offer(
+                promise.epoch, ticket.issued_at, ticket.issued_at + promise.seconds
+            )
 
     def list_nodes_without_offer(self, placement: VolumePlacement) -> list[str]:
         """Return the nodes that a renewal must ask, because no offer of theirs lasts for another failover timeout."""
@@ -98,7 +109,7 @@ class HeldPromises:
 
     def _has_offer(self, placement: VolumePlacement, node_id: str) -> bool:
         offer = self._offers.get((node_id, placement.spec.name))
-        if offer is None or offer.epoch != placement.epoch:
+        if offer is None or offer.epoch != placement.epoch or offer.issued_at <= self._session_began_at:
             return False
         return offer.expires_at >= self._clock() + placement.spec.failover_after / SECOND
 

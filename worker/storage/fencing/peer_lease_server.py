@@ -29,7 +29,6 @@ from common.errors import Conflict, InvalidArgument, Unavailable
 from common.fs.durable import write_file_atomically
 from common.identity.tls import PeerIdentity
 from common.model import SECOND, VolumePlacement
-from common.model.volume_placement import REBOOT_ALLOWANCE
 from common.protocol import wire
 from worker.peers.server import PeerRoute
 from worker.storage.fencing.held_promises import OfferedPromise
@@ -161,7 +160,7 @@ class VolumePeerLeaseServer:
     def promise_for_reboot(self, placements: Iterable[VolumePlacement]) -> list[OfferedPromise]:
         """Record promises in memory. They must be persisted before they are offered."""
         self._changed.set()
-        return self._promise_unasked(placements, REBOOT_ALLOWANCE)
+        return self._promise_unasked(placements, lambda placement: placement.reboot_allowance)
 
     def promise_for_stall(self, placements: Iterable[VolumePlacement]) -> list[OfferedPromise]:
         """Record and return the promises that need no write. Any thread may call this."""
@@ -171,13 +170,16 @@ class VolumePeerLeaseServer:
                 for placement in placements
                 if self._is_reserved(placement.spec.name, placement.primary, _duration(placement, STALL_ALLOWANCE))
             ]
-            return self._promise_unasked(reserved, STALL_ALLOWANCE)
+            return self._promise_unasked(reserved, lambda _: STALL_ALLOWANCE)
 
-    def _promise_unasked(self, placements: Iterable[VolumePlacement], allowance: float) -> list[OfferedPromise]:
+    def _promise_unasked(
+        self, placements: Iterable[VolumePlacement], get_allowance: Callable[[VolumePlacement], float]
+    ) -> list[OfferedPromise]:
         offered = []
         with self._lock:
             for placement in placements:
-                promise = OfferedPromise(placement.spec.name, placement.epoch, _duration(placement, allowance))
+                seconds = _duration(placement, get_allowance(placement))
+                promise = OfferedPromise(placement.spec.name, placement.epoch, seconds)
                 if self._recognizes_primary(promise.name, placement.primary, promise.epoch):
                     self._record_promise(promise.name, placement.primary, promise.seconds)
                     offered.append(promise)

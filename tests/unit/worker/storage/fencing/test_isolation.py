@@ -16,7 +16,7 @@ from worker.agent.session.client import ManagerSession
 from worker.engine.container.record import ContainerState
 from worker.engine.lifecycle import freezer
 from worker.storage.fencing.held_promises import OfferedPromise, PromiseOffer
-from worker.storage.fencing.isolation import IsolationMonitor
+from worker.storage.fencing.isolation import FAILED_PROBES_TO_SUSPEND, IsolationMonitor
 
 
 class Primary(LeaseHarness):
@@ -70,7 +70,7 @@ async def test_writers_keep_running_while_an_offer_rules_out_a_failover(primary)
     await primary.advance(20)
     assert not primary.db.suspended
 
-    await primary.advance(1)
+    await primary.advance(FAILED_PROBES_TO_SUSPEND)
     assert primary.db.suspended
 
 
@@ -96,7 +96,7 @@ async def test_one_reachable_peer_prevents_suspension(primary, peer):
 
 async def test_probes_that_failed_during_an_offered_promise_do_not_count_after_its_release(primary):
     held = primary.lease.held_promises
-    promise = OfferedPromise("data", primary.placement.epoch, 660)
+    promise = OfferedPromise("data", primary.placement.epoch, 300)
     held.accept_offer("b", PromiseOffer(held.issue_ticket(), [promise]))
     await primary.advance(20)
 

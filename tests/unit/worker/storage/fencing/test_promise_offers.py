@@ -85,13 +85,13 @@ def fill_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peer_lease_server, "write_file_atomically", fail)
 
 
-async def test_offer_for_a_reboot_is_stored_and_renews_the_lease_for_ten_minutes(servers: TwoServers) -> None:
+async def test_offer_for_a_reboot_is_stored_and_renews_the_lease_for_four_timeouts(servers: TwoServers) -> None:
     await servers.shut_down()
     servers.start_server()
-    assert servers.server.seconds_until_promotable("data") == 660
+    assert servers.server.seconds_until_promotable("data") == 300
 
     servers.routes.clear()
-    for seconds, lease_age in ((600, 0), (5, 5)):
+    for seconds, lease_age in ((240, 0), (5, 5)):
         servers.now += seconds
         await servers.client._renew_from_peers(PLACEMENT)
         assert servers.lease.seconds_since_renewal() == lease_age
@@ -195,7 +195,7 @@ async def test_promise_of_the_previous_release_runs_out(servers: TwoServers) -> 
 
 
 def test_ticket_is_valid_only_for_the_daemon_that_issued_it(servers: TwoServers) -> None:
-    offer = PromiseOffer(servers.lease.held_promises.issue_ticket(), [OfferedPromise("data", 1, 660)])
+    offer = PromiseOffer(servers.lease.held_promises.issue_ticket(), [OfferedPromise("data", 1, 300)])
     with pytest.raises(Conflict, match="ticket is outdated"):
         servers.start().held_promises.accept_offer("b", offer)
 
