@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 
 from common.model import Node, ServiceSpec, VolumePlacementSpec
+from common.model.list_index import find_entries
 from common.model.shared import Mount
 from common.project_paths import stack_of_project_volume
 from common.specs.volume_labels import (
@@ -22,6 +24,7 @@ from manager.state.volumes.volumes import find_volume_placement, volumes_for_mou
 from manager.store.base import StoreView
 
 ADD_MANAGERS_HINT = "use `shoal node promote` to reach 3 managers"
+_BY_SOURCE = attrgetter("source")
 
 
 def find_sole_manager(view: StoreView) -> Node | None:
@@ -82,9 +85,16 @@ def _parse_mount_settings(mount: Mount) -> VolumePlacementSpec:
 def _find_users(view: StoreView, spec: ServiceSpec, volume: VolumePlacementSpec) -> list[ServiceSpec]:
     """Return the specs whose placement restricts the volume's replicas. `spec` may not be stored yet."""
     others = [service.spec for service, _ in find_failover_users(view, volume.name) if service.spec.name != spec.name]
-    mounts = (mount for mount in _find_placed_mounts(spec) if mount.source == volume.name)
-    is_reading_job = spec.mode.replicated_job is not None and all(mount.read_only for mount in mounts)
-    return others if others and is_reading_job else [spec, *others]
+    if others and _is_reading_job(spec, volume.name):
+        return others
+    return [spec, *others]
+
+
+def _is_reading_job(spec: ServiceSpec, volume_name: str) -> bool:
+    container = spec.task_template.container_spec
+    if spec.mode.replicated_job is None or container is None:
+        return False
+    return all(mount.read_only for mount in find_entries(container.mounts, _BY_SOURCE, volume_name))
 
 
 def _find_eligible_nodes(view: StoreView, users: Sequence[ServiceSpec]) -> list[Node]:
