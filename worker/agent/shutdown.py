@@ -83,6 +83,7 @@ class HostShutdown:
                 await self.offer_promises()
             finally:
                 await self.containers.stop_for_shutdown(self.containers.list())
+            await self.offer_promises()  # again, because a primary that has reconnected meanwhile has dropped them
             reports.cancel()
         await self.reporter.report_saved_data()
 

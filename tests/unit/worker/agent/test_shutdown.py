@@ -25,7 +25,7 @@ class FakeNode:
     def __init__(self) -> None:
         self.running = {name: SimpleNamespace(id=name, suspended=False) for name in ("db", "vpn")}
         self.running_at_sync: list[set[str]] = []
-        self.running_at_offer: set[str] = set()
+        self.running_at_offer: list[set[str]] = []
         self.reports: list[wire.ShutdownReport] = []
         self.is_replica_up = True
         self.notice_time = 0.0  # seconds
@@ -55,7 +55,7 @@ class FakeNode:
         return TAKEN_AT
 
     async def offer_promises(self) -> None:
-        self.running_at_offer = {*self.running}
+        self.running_at_offer.append({*self.running})
 
     def shut_down(self, manager_returns_after: float | None = None) -> None:
         containers: Any = SimpleNamespace(
@@ -100,10 +100,10 @@ def test_final_sync_runs_after_the_writers_have_stopped_and_before_the_other_con
     assert node.reports[-1].final_syncs == {"data": TAKEN_AT}
 
 
-def test_promises_are_offered_before_the_other_containers_stop(node: FakeNode) -> None:
+def test_promises_are_offered_before_and_after_the_other_containers_stop(node: FakeNode) -> None:
     node.connect()
     node.shut_down()
-    assert node.running_at_offer == {"vpn"}
+    assert node.running_at_offer == [{"vpn"}, set()]
 
 
 def test_manager_that_returns_during_the_shutdown_learns_that_the_last_sync_is_missing(node: FakeNode) -> None:
