@@ -10,7 +10,7 @@ No row covers these:
 * The tasks on the workers of an only manager that loses its address, or loses several workers together, for less than NODE_WAIT.
 * A database on the worker of an only manager that reboots cleanly, or whose disk stalls or is full.
 
-A task that ends with its host, in a power failure or a shutdown, needs no exception.
+A task that ends with its host, in a power failure or a shutdown, needs no exception. Nor does one that a deploy replaces.
 """
 
 from enum import Enum, auto

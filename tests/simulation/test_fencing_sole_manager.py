@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from common.model import SECOND, VolumePlacement
 from common.model.node import CUT_OFF_MESSAGE
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from tests.simulation.fencing_faults import FaultInjector, about, seconds_until_failover, simulate
@@ -248,6 +249,15 @@ def test_restored_manager_waits_again_after_its_process_restarts(tmp_path: Path)
     run(world, 40)
     world.restart_manager()
     assert seconds_until_failover(world, 900) == about(OUTAGE_TIMEOUT)
+
+
+def test_longer_wait_is_recorded_for_status(tmp_path: Path) -> None:
+    world = start_world(tmp_path)
+    reboot_from_snapshot(world)
+    cut_off_primary(world)
+    run(world, 100)
+    waits = {placement.failover_wait.timeout for placement in world.view().all(VolumePlacement)}
+    assert waits == {OUTAGE_TIMEOUT * SECOND}
 
 
 def test_primary_gives_up_the_forgotten_promise_when_it_reconnects(tmp_path: Path) -> None:

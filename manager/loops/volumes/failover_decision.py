@@ -78,6 +78,7 @@ class _Choice(NamedTuple):
 
     node_id: str = ""
     remaining: float = 0.0
+    timeout: float = 0.0  # the whole wait for a replica, which can exceed `failover_after`
 
 
 def decide_failover(
@@ -146,12 +147,13 @@ def _replace_unreachable_primary(
         return FailoverDecision()
 
     slowest = max(replaceable, key=lambda member: member.failover_timeout)
-    wait = FailoverWait(timeout=slowest.failover_timeout)
     if blocker := _describe_blocker(view, unreachable, slowest):
         return FailoverDecision(wait=FailoverWait(blocker=blocker), recheck_after=BLOCKED_POLL_INTERVAL)
 
     ranks = rank_failover_nodes(view, group, promoted)
     choices = [_choose_replacement(view, member, ranks, ages) for member in replaceable]
+    longest_wait = round(max(choice.timeout for choice in choices) * SECOND)
+    wait = FailoverWait(timeout=max(slowest.failover_timeout, longest_wait))
     if promising_node := _find_promising_node(replaceable, choices):
         wait = FailoverWait(timeout=wait.timeout, promising_node=promising_node)
         return FailoverDecision(wait=wait, recheck_after=BLOCKED_POLL_INTERVAL)
@@ -241,9 +243,10 @@ def _choose_replacement(
         if not is_ready:
             silence = min(silence, ages.heartbeat_age(candidate.id))
 
-        remaining = _timeout_for_replica(view, placement, candidate.id, ages) - silence
+        timeout = _timeout_for_replica(view, placement, candidate.id, ages)
+        remaining = timeout - silence
         if is_ready or remaining > 0:  # even if it is unschedulable: the volume then moves without data loss
-            return _Choice(candidate.id, remaining)
+            return _Choice(candidate.id, remaining, timeout)
     return _Choice()
 
 
