@@ -14,6 +14,7 @@ class Outage(NamedTuple):
     started_at: float
     ended_at: float
     reachable: Collection[Host]  # the servers from whose side it is judged
+    has_quorum: bool  # whether those servers have one
 
 
 def require_timely_recovery(outage: Outage, visits: Visits, start_time: float) -> None:
@@ -28,16 +29,20 @@ def require_timely_recovery(outage: Outage, visits: Visits, start_time: float) -
 def require_truthful_status(
     outage: Outage, reports: Sequence[StatusReport], samples: Sequence[Sample], services: Collection[str]
 ) -> None:
-    """Require that no report after the deadline calls one of the services, or its stack, working while it has no reachable task."""
+    """Require that no report after the deadline calls one of the services, or its stack, working while it has no reachable task.
+
+    Without a quorum, a report may list the services' last known state, if it says so.
+    """
     for report in reports:
         silence = report.started_at - outage.started_at
         if silence < STATUS_DEADLINE:
             continue
 
+        may_be_outdated = report.is_last_known and not outage.has_quorum
         for service in sorted({*services} - _find_reachable_services(outage, report, samples)):
             problem = f"{service} has no reachable task after {silence:.0f} s of silence, but `shoal status` says that"
             require(not report.is_stack_working, f"{problem} the stack is working")
-            require(service not in report.working, f"{problem} the service is working")
+            require(may_be_outdated or service not in report.working, f"{problem} the service is working")
 
 
 def _find_reachable_services(outage: Outage, report: StatusReport, samples: Sequence[Sample]) -> set[str]:

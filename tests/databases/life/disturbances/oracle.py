@@ -145,7 +145,7 @@ class Oracle:
         started_at = time.monotonic()
         with record_visits(site, entries) as visits, record_status(site, terminals) as reports:
             yield
-            outage = Outage(started_at, time.monotonic(), reachable)
+            outage = Outage(started_at, time.monotonic(), reachable, has_quorum)
 
         try:
             if entries:

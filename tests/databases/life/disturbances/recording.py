@@ -48,6 +48,7 @@ class StatusReport(NamedTuple):
     ended_at: float
     working: frozenset[str]  # the services for which it reports no problem
     is_stack_working: bool
+    is_last_known: bool = False  # whether it says that the store is unavailable, and shows the last known state
 
 
 Visits = dict[tuple[str, Host], list[float]]  # the times of successful requests, by service and entry server
@@ -157,6 +158,11 @@ def record_status(site: DisturbedSite, hosts: Sequence[Host]) -> Iterator[list[S
 def _read_status(site: DisturbedSite, host: Host) -> StatusReport:
     started_at = time.monotonic()
     exit_code, output = site.run_status(host)
-    services = json.loads(output)["Services"] if output else []
-    working = frozenset(service["Name"] for service in services if service["Level"] == "ok")
-    return StatusReport(started_at, time.monotonic(), working, is_stack_working=exit_code == 0)
+    status = json.loads(output) if output else {"Services": [], "Problems": []}
+    return StatusReport(
+        started_at,
+        time.monotonic(),
+        working=frozenset(service["Name"] for service in status["Services"] if service["Level"] == "ok"),
+        is_stack_working=exit_code == 0,
+        is_last_known=any(problem["Check"] == "store" for problem in status["Problems"]),
+    )

@@ -18,7 +18,7 @@ class NamedHost(SimpleNamespace):
 
 SURVIVOR = cast(Host, NamedHost(name="survivor"))
 SILENT = cast(Host, NamedHost(name="silent"))
-OUTAGE = Outage(started_at=100, ended_at=130, reachable=[SURVIVOR])
+OUTAGE = Outage(started_at=100, ended_at=130, reachable=[SURVIVOR], has_quorum=True)
 
 
 def sample_with_task(at: float, host: Host) -> Sample:
@@ -48,3 +48,15 @@ def test_working_service_with_only_an_unreachable_task_is_reported() -> None:
     samples = [sample_with_task(119, SILENT), sample_with_task(122, SILENT), sample_with_task(124, SURVIVOR)]
     with pytest.raises(LabError, match="the service is working"):
         require_truthful_status(OUTAGE, [working_report(120)], samples, ["web"])
+
+
+def test_outdated_report_is_accepted_only_without_a_quorum_and_if_it_says_so() -> None:
+    samples = [sample_with_task(119, SILENT)]
+    without_quorum = OUTAGE._replace(has_quorum=False)
+    unmarked = working_report(120)
+    marked = unmarked._replace(is_last_known=True)
+
+    require_truthful_status(without_quorum, [marked], samples, ["web"])
+    for outage, report in ((OUTAGE, marked), (without_quorum, unmarked)):
+        with pytest.raises(LabError, match="the service is working"):
+            require_truthful_status(outage, [report], samples, ["web"])
