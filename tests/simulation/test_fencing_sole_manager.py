@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from common.model import SECOND, VolumePlacement
+from common.model import SECOND
 from common.model.node import CUT_OFF_MESSAGE
 from manager.api.volumes.volume_choice import ChooseVolumeRequest, choose_volume
 from tests.simulation.fencing_faults import FaultInjector, about, seconds_until_failover, simulate
@@ -256,7 +256,7 @@ def test_longer_wait_is_recorded_for_status(tmp_path: Path) -> None:
     reboot_from_snapshot(world)
     cut_off_primary(world)
     run(world, 100)
-    waits = {placement.failover_wait.timeout for placement in world.view().all(VolumePlacement)}
+    waits = {placement.failover_wait.timeout for placement in world.states[-1].placements.values()}
     assert waits == {OUTAGE_TIMEOUT * SECOND}
 
 
