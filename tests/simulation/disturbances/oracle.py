@@ -71,7 +71,7 @@ class Oracle:
         self._granted: dict[tuple[str, StopException], float] = {}  # the time of the grant
         self._judged: set[str] = set()  # the IDs of the tasks whose stop is permitted
         self._started_runs: set[Slot] = set()
-        self._unreplaced: set[Slot] = set()  # where a replacement must follow a stop
+        self._unreplaced: dict[Slot, set[str]] = {}  # the IDs of the stopped containers that a replacement must follow
         self._expendable = (0.0, 0.0)  # the period whose writes the last failover may have lost
 
     def require(self, condition: object, invariant: str, detail: str) -> None:
@@ -147,7 +147,7 @@ class Oracle:
             self._started_runs.add(container.slot)
 
     def on_container_healthy(self, container: Container) -> None:
-        self._unreplaced.discard(container.slot)
+        self._unreplaced.pop(container.slot, None)
 
     def on_container_stop(self, container: Container, cause: str) -> None:
         if container.id in self._judged:
@@ -166,7 +166,7 @@ class Oracle:
         invariant = "no-job-dies" if container.service_id in LONG_JOBS else "no-healthy-task-stops"
         self.require(exception, invariant, detail)
         if exception is not None and exception.replacement is Replacement.FOLLOWS and not has_stand_in:
-            self._unreplaced.add(container.slot)
+            self._unreplaced.setdefault(container.slot, set()).add(container.id)
             deadline = RECOVERY_DEADLINE + self._application.start_time(container.service_id)
             self._loop.call_later(deadline, self._require_replacement, container, detail, context=Context())
 
@@ -206,7 +206,7 @@ class Oracle:
         return [each for each in self._find_peers(container) if each.is_healthy]
 
     def _require_replacement(self, container: Container, detail: str) -> None:
-        is_replaced = container.slot not in self._unreplaced
+        is_replaced = container.id not in self._unreplaced.get(container.slot, ())
         self.require(is_replaced, "stopped-task-is-replaced", f"{detail} by its deadline")
 
     def _can_start_elsewhere(self, container: Container) -> bool:
