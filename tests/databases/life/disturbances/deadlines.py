@@ -38,6 +38,7 @@ def require_truthful_status(
         if silence < STATUS_DEADLINE:
             continue
 
+        require(not report.is_missing or not outage.has_quorum, f"`shoal status` failed after {silence:.0f} s")
         may_be_outdated = report.is_last_known and not outage.has_quorum
         for service in sorted({*services} - _find_reachable_services(outage, report, samples)):
             problem = f"{service} has no reachable task after {silence:.0f} s of silence, but `shoal status` says that"

@@ -21,7 +21,7 @@ from tests.databases.life.invariants import CURL, InvariantViolation
 from tests.databases.life.site import log, require, retry
 from tests.databases.row_cluster import VOLUME
 from tests.harness.lab import service_containers
-from tests.harness.stop_exceptions import StopException
+from tests.harness.stop_exceptions import RECOVERY_DEADLINE, StopException
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL
 
 START_TIME = 2  # seconds until a new stateless task passes its first check, on an idle machine
@@ -148,9 +148,11 @@ class Oracle:
             outage = Outage(started_at, time.monotonic(), reachable, has_quorum)
 
         try:
-            if entries:
+            start_time = START_TIME * load_factor()
+            has_outlasted_deadline = outage.ended_at - outage.started_at > RECOVERY_DEADLINE + start_time
+            if entries and has_outlasted_deadline:  # otherwise the check could not fail, and must not be counted
                 with self.checking(Guarantee.TIMELY_RECOVERY):
-                    require_timely_recovery(outage, visits, START_TIME * load_factor())
+                    require_timely_recovery(outage, visits, start_time)
         finally:  # an outage that is both long and hidden reports both
             if terminals:
                 with self.checking(Guarantee.TRUTHFUL_STATUS):

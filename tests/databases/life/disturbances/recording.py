@@ -48,6 +48,7 @@ class StatusReport(NamedTuple):
     ended_at: float
     working: frozenset[str]  # the services for which it reports no problem
     is_stack_working: bool
+    is_missing: bool = False  # whether the command failed without a report
     is_last_known: bool = False  # whether it says that the store is unavailable, and shows the last known state
 
 
@@ -164,5 +165,6 @@ def _read_status(site: DisturbedSite, host: Host) -> StatusReport:
         time.monotonic(),
         working=frozenset(service["Name"] for service in status["Services"] if service["Level"] == "ok"),
         is_stack_working=exit_code == 0,
+        is_missing=not output,
         is_last_known=any(problem["Check"] == "store" for problem in status["Problems"]),
     )
