@@ -177,7 +177,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `settled_at`: when a rolling update saw this task running and healthy.
     - `replaces`: the ID of a task on another node, which is stopped once this task is serving (manager/loops/tasks/balance.py).
     - `image_wait`: the nodes that prepare to take over from its drained node (manager/loops/images/drain_images.py).
-    - `node_wait_reason`: why it stays on a silent node (manager/loops/tasks/silence_decision.py).
+    - `node_wait_reason`: why it stays on a silent node (manager/loops/tasks/silence_decision.py), since `node_wait_started_at`.
     - `awaits_successor`: its node fell silent, and it is undecided whether it or a successor stays (manager/loops/tasks/handovers.py).
     - `waited_for_node`: it is waiting, or its node has only just returned, so an exit is attributed to the outage.
     - `stop_reason`: the `StopReason` for which `desired_state` first became SHUTDOWN or REMOVE (manager/state/tasks/stop_reasons.py).
@@ -215,6 +215,7 @@ class Task(Object, frozen=True, kw_only=True):
     settled_at: datetime | None = None
     replaces: str = ""
     node_wait_reason: str = ""
+    node_wait_started_at: datetime | None = None
     waited_for_node: bool = False
     awaits_successor: bool = False
     image_wait: ImageWait | None = None

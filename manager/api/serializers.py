@@ -156,6 +156,7 @@ def task_json(view: StoreView, task: Task) -> Json:
             settled_at=None,
             replaces="",
             node_wait_reason="",
+            node_wait_started_at=None,
             waited_for_node=False,
             awaits_successor=False,
             stop_reason=task_stop_reason(task),

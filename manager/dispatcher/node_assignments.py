@@ -318,6 +318,7 @@ class NodeAssignments:
             settled_at=None,
             replaces="",
             node_wait_reason="",
+            node_wait_started_at=None,
             waited_for_node=False,
             awaits_successor=False,
             image_wait=None,

@@ -289,12 +289,13 @@ def test_run_without_retries_waits_five_minutes_and_never_starts_again(kind: str
 @pytest.mark.parametrize("kind", ["scheduled", "pinned scheduled", "one-off"])
 def test_run_without_retries_is_given_up_after_five_minutes(kind: str) -> None:
     cluster = interrupt_job(RUNS[kind])
+    cluster.set_node("node0", availability="pause")  # a change to the node does not restart the wait
     cluster.advance(200)
     (task,) = cluster.tasks("job")
     assert task.stop_reason == StopReason.NODE_DOWN
     assert kind == "one-off" or cluster.states() == [FAILED]
 
-    cluster.set_node("node0", state="ready")
+    cluster.set_node("node0", state="ready", availability="active")
     cluster.advance(60)
     assert [each.id for each in cluster.tasks("job")] == [task.id]
 

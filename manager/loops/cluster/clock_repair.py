@@ -36,7 +36,7 @@ TIMER_FIELDS: dict[type[Any], tuple[str, ...]] = {
     Cluster: ("rebalancing_since", "backup_plan.since"),
     Node: ("updated_at",),
     Service: ("updated_at", "update_status.started_at", "canary_state.since", "canary_state.approval_requested_at"),
-    Task: ("created_at", "updated_at", "settled_at", "status.timestamp", "status.up_since"),
+    Task: ("created_at", "updated_at", "settled_at", "node_wait_started_at", "status.timestamp", "status.up_since"),
     VolumePlacement: ("created_at", "since"),
     RegistryManifest: ("updated_at", "collection.unneeded_since"),
     RegistryBlob: ("idle_since",),

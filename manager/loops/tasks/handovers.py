@@ -20,7 +20,7 @@ from common.clock import pending_deadline
 from common.model import Node, Service, Task, TaskState
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
-from manager.loops.tasks.silence_decision import RUN_WAIT
+from manager.loops.tasks.silence_decision import RUN_WAIT, find_wait_start
 from manager.state.services.boot_order import STATUS_REPORT_PERIOD
 from manager.state.services.stateless import is_stateless, runs_to_completion
 from manager.state.tasks.runs import has_task_started
@@ -42,7 +42,7 @@ def has_successor_taken_over(view: StoreView, service: Service, original: Task, 
     last = max(successors, key=lambda task: task.created_at)
     if last.status.state is TaskState.COMPLETE:
         return True
-    return is_slot_finished(service, [last]) and view.now >= node.updated_at + RUN_WAIT
+    return is_slot_finished(service, [last]) and view.now >= find_wait_start(view, original) + RUN_WAIT
 
 
 def settle_handover(view: StoreView, service: Service, original: Task, key: str) -> Iterator[Change | Requeue]:

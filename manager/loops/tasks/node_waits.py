@@ -19,7 +19,7 @@ from manager.loops.tasks.handovers import (
     settle_handover,
     withdraw_successors,
 )
-from manager.loops.tasks.silence_decision import Action, decide_on_silence
+from manager.loops.tasks.silence_decision import Action, decide_on_silence, find_wait_start
 from manager.state.tasks.slots import should_task_run, shut_down_task
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
@@ -99,7 +99,13 @@ def _update_wait(view: StoreView, service: Service, task: Task, node: Node) -> I
         yield shut_down_task(task, StopReason.NODE_DOWN)
         return
 
-    waiting = replace(task, node_wait_reason=reason, waited_for_node=True, awaits_successor=action is Action.HAND_OVER)
+    waiting = replace(
+        task,
+        node_wait_reason=reason,
+        node_wait_started_at=find_wait_start(view, task),
+        waited_for_node=True,
+        awaits_successor=action is Action.HAND_OVER,
+    )
     if waiting != task:
         yield PutObject(waiting)
     yield Requeue(f"node:{node.id}", view.now + WAIT_POLL_INTERVAL)
@@ -109,7 +115,7 @@ def _end_wait(view: StoreView, service: Service, task: Task) -> Iterator[Change 
     """End the wait for a node that has returned. The restart policy applies again once the task proves to have survived."""
     key = f"task:{task.id}"
     if task.node_wait_reason:
-        yield PutObject(replace(task, node_wait_reason=""))
+        yield PutObject(replace(task, node_wait_reason="", node_wait_started_at=None))
     elif task.awaits_successor:
         yield from settle_handover(view, service, task, key)
     elif task.waited_for_node:

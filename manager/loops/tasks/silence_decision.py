@@ -18,7 +18,7 @@ manager/loops/tasks/node_waits.py records the waits, and the restart loop create
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from enum import Enum, auto
 from typing import NamedTuple
 
@@ -74,7 +74,7 @@ def decide_on_silence(view: StoreView, service: Service, task: Task) -> SilenceD
     if node.status.is_cut_off and not _is_replaced_despite_cut_off(view, service, task, node):
         return _IGNORE
 
-    if must_not_restart_elsewhere(service, task) and view.now < node.updated_at + RUN_WAIT:
+    if must_not_restart_elsewhere(service, task) and view.now < find_wait_start(view, task) + RUN_WAIT:
         minutes = RUN_WAIT.total_seconds() / 60
         reason = f"the run is not retried, so it waits {minutes:.0f} minutes for {describe_nodes(view, (node.id,))}"
         return SilenceDecision(Action.WAIT, reason)
@@ -95,6 +95,13 @@ def decide_on_silence(view: StoreView, service: Service, task: Task) -> SilenceD
     if node.status.is_cut_off and not _is_unready_successor(view, task):
         return _IGNORE
     return _STOP
+
+
+def find_wait_start(view: StoreView, task: Task) -> datetime:
+    """Return since when the task has waited for its silent node, which is now if the wait is not recorded yet."""
+    if task.node_wait_reason and task.node_wait_started_at:
+        return task.node_wait_started_at
+    return view.now
 
 
 def _is_unready_successor(view: StoreView, task: Task) -> bool:
