@@ -174,7 +174,7 @@ def endpoints_affected_by_task(before: Task | None, after: Task | None) -> Itera
             build_task_backend(before, network_id) != build_task_backend(after, network_id)
             or _has_error(before) != _has_error(after)
             or _dns_name(before) != _dns_name(after)
-            or _is_handing_over(before) != _is_handing_over(after)
+            or is_handing_over(before) != is_handing_over(after)
         ):
             yield endpoint_id(task.service_id, network_id)
 
@@ -250,10 +250,6 @@ def _holds_requests(view: StoreView, service: Service) -> bool:
 
 def _has_error(task: Task | None) -> bool:
     return task is not None and bool(task.status.err)
-
-
-def _is_handing_over(task: Task | None) -> bool:
-    return task is not None and is_handing_over(task)
 
 
 def _dns_name(task: Task | None) -> str:

@@ -46,7 +46,7 @@ def build_network_peer(view: StoreView, id: str) -> Peer | None:
         wireguard=_wireguard_keys(node) if _is_encrypted(view, network_id) else None,
         sources=data_path_sources(node),
         is_down=task is not None and (_is_down(node) or is_handing_over(task)),
-        is_being_replaced=_is_being_replaced(task),
+        is_being_replaced=is_handing_over(task),
         is_abandoned=_is_abandoned(view, task),
     )
 
@@ -112,11 +112,7 @@ def _is_down(node: Node | None) -> bool:
 
 
 def _outage_flags(view: StoreView, task: Task | None) -> tuple[bool, bool]:
-    return _is_being_replaced(task), _is_abandoned(view, task)
-
-
-def _is_being_replaced(task: Task | None) -> bool:
-    return task is not None and is_handing_over(task)
+    return is_handing_over(task), _is_abandoned(view, task)
 
 
 def _is_abandoned(view: StoreView, task: Task | None) -> bool:

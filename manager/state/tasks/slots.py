@@ -144,9 +144,9 @@ def is_waiting_for_node(task: Task) -> bool:
     return bool(task.node_wait_reason) and should_task_run(task) and not task.status.state.terminal
 
 
-def is_handing_over(task: Task) -> bool:
+def is_handing_over(task: Task | None) -> bool:
     """Return whether the task stays on a silent node, while a successor fills its slot."""
-    return task.awaits_successor and is_waiting_for_node(task)
+    return task is not None and task.awaits_successor and is_waiting_for_node(task)
 
 
 def reported_task_status(task: Task) -> TaskStatus:
