@@ -91,6 +91,7 @@ class StoredVariables(NamedTuple):
     - `preview_group`: set if the stack is a preview, whose `values` then include the inherited ones.
     - `is_preview_group`: the name is that of a group, and not of a stack.
     - `is_preview_removing`: the response describes a former preview of this name, which is being removed.
+    - `is_strict`: the stack has the setting of common/strict.py. A preview never has it.
     - `access_error`: why the user cannot read the variables. Only the client fills it in.
     """
 
@@ -109,6 +110,7 @@ class StoredVariables(NamedTuple):
     preview_group: str = ""
     is_preview_group: bool = False
     is_preview_removing: bool = False
+    is_strict: bool = False
     access_error: str = ""
 
     @classmethod
@@ -130,6 +132,7 @@ class StoredVariables(NamedTuple):
             preview_group=body.get("PreviewGroup", ""),
             is_preview_group=body.get("IsPreviewGroup", False),
             is_preview_removing=body.get("IsPreviewRemoving", False),
+            is_strict=body.get("IsStrict", False),
         )
 
     def to_json(self) -> StoredVariablesJson:
@@ -149,6 +152,7 @@ class StoredVariables(NamedTuple):
             "PreviewGroup": self.preview_group,
             "IsPreviewGroup": self.is_preview_group,
             "IsPreviewRemoving": self.is_preview_removing,
+            "IsStrict": self.is_strict,
         }
 
     @property

@@ -74,11 +74,12 @@ class StackVariables(Object, frozen=True, kw_only=True):
     unset_at_removal: list[str] = []  # the variables that the stack referred to, but had no value for, at `shoal down`
     empty_files: list[str] = []  # the env files that were imported without variables, which a checkout can lack
     removed_services: list[RemovedService] = []  # see manager/stacks/services/removed_services.py
+    is_strict: bool = False  # see common/strict.py
 
     @property
     def is_empty(self) -> bool:
         has_records = self.sealed_sources or self.removed_services or self.unapproved_user
-        return not (self.variables or self.empty_files or has_records)
+        return not (self.variables or self.empty_files or self.is_strict or has_records)
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):

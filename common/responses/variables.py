@@ -45,3 +45,4 @@ class StoredVariablesJson(TypedDict):
     PreviewGroup: NotRequired[str]
     IsPreviewGroup: NotRequired[bool]
     IsPreviewRemoving: NotRequired[bool]
+    IsStrict: NotRequired[bool]

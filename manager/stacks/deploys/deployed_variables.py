@@ -51,6 +51,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         preview_group=group.spec.name if group else "",
         is_preview_group=find_preview_group(view, name) is not None,
         is_preview_removing=preview is not None and preview.pending_delete,
+        is_strict=record is not None and record.is_strict and group is None,
     )
 
 
