@@ -9,7 +9,7 @@ from tests.simulation.sequences.desired_state import Difference, StateChange
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.project import ROLES
 
-MANUAL = Path(__file__).parents[3] / "docs/reference/command-scopes.md"
+MANUAL = Path(__file__).parents[3] / "docs/reference/service-selection.md"
 _SETTINGS = {"settings", "replicas", "image", "uses of variables", "restart"}
 _DEPENDENCIES = {"web": {"db", "migrate"}, "worker": {"db", "migrate"}, "migrate": {"db"}}
 

@@ -110,7 +110,7 @@ def test_every_stack_command_is_classified() -> None:
 
 
 def test_every_documented_scope_is_covered() -> None:
-    text = (REPO / "docs/reference/command-scopes.md").read_text()
+    text = (REPO / "docs/reference/service-selection.md").read_text()
     cells = re.findall(r"^\| (`.*?) \|", text, re.M)
     commands = {command.partition(" --")[0] for cell in cells for command in re.findall("`(.*?)`", cell)}
     assert "service scale" in commands
