@@ -26,11 +26,17 @@ stack_name_option = click.option(
 )
 
 
-def _choose_stack(name: str | None, project: str | None) -> str | None:
-    """Return the stack that the argument or -p names. Raises UsageError if they differ."""
+def choose_stack_or_current(name: str | None, project: str | None) -> str:
+    """Return the stack that the argument or -p names, or else the current project. Raises UsageError if they differ."""
     if name is not None and project not in (None, name):
         raise click.UsageError("STACK and -p name different stacks: pass only one of them")
-    return project or name
+    chosen = project or name
+    if chosen is not None:
+        return chosen
+
+    from cli.stack.current import require_current_project  # loading compose files is slow
+
+    return require_current_project(click.get_current_context().obj, "STACK")
 
 
 def stack_argument(*, required: bool = False) -> Decorator:
@@ -39,14 +45,9 @@ def stack_argument(*, required: bool = False) -> Decorator:
     def decorate(function: Function) -> Function:
         @wraps(function)
         def command(name: str | None, project: str | None, **given: Any) -> Any:
-            name = _choose_stack(name, project)
-            if name is None and required:
+            if required and name is None and project is None:
                 raise click.UsageError("Missing argument 'STACK'.")
-            if name is None:
-                from cli.stack.current import require_current_project  # loading compose files is slow
-
-                name = require_current_project(click.get_current_context().obj, "STACK")
-            return function(name=name, **given)
+            return function(name=choose_stack_or_current(name, project), **given)
 
         return stack_name_option(name_argument("STACK", required=False)(command))
 

@@ -230,6 +230,8 @@ GET    /shoal/v1/cluster/stacks/{name}/paths         deploy              manager
 POST   /shoal/v1/cluster/stacks/{name}/rollback      deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/run           deploy
 DELETE /shoal/v1/cluster/stacks/{name}/services      deploy              managers
+GET    /shoal/v1/cluster/stacks/{name}/strict        deploy view         managers
+POST   /shoal/v1/cluster/stacks/{name}/strict        deploy              managers
 GET    /shoal/v1/cluster/stacks/{name}/variables     deploy view         managers
 POST   /shoal/v1/cluster/stacks/{name}/variables     deploy              managers
 POST   /shoal/v1/cluster/stacks/{name}/variables/apply  deploy           managers

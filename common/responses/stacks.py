@@ -169,3 +169,9 @@ class FollowedProjectJson(FollowedNameJson, FollowedFilesJson):
     Variables: list[ProjectVariableJson]
     MissingEnvFiles: list[str]
     ProjectError: str  # the repository was fetched, but its project cannot be read
+
+
+class StrictJson(TypedDict):
+    """Describes the response of GET /cluster/stacks/{name}/strict."""
+
+    Strict: bool

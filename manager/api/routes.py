@@ -38,6 +38,7 @@ from manager.api.stacks.stack_builds import StackBuildsApi
 from manager.api.stacks.stack_removal import StackRemovalApi
 from manager.api.stacks.stack_variables import StackVariablesApi
 from manager.api.stacks.stacks import StacksApi
+from manager.api.stacks.strict import StrictStacksApi
 from manager.api.stacks.synced_files import SyncedFilesApi
 from manager.api.status.doctor import DoctorApi, NetworkDoctorApi
 from manager.api.status.events import EventsApi
@@ -77,6 +78,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         StackBuildsApi,
         StackRemovalApi,
         StackVariablesApi,
+        StrictStacksApi,
         PreviewsApi,
         PreviewGroupsApi,
         StatusApi,

@@ -32,6 +32,7 @@ from common.model.feature_gates import (
     PREVIEWS,
     STACK_BUILDS,
     STACK_VARIABLES,
+    STRICT_STACKS,
     VARIABLE_REFERENCES,
 )
 from common.reasons import ErrorCode
@@ -133,7 +134,15 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     parts += _describe_ignored_follow_users(view, features)
     parts += _describe_ignored_env_files(view, features)
     parts += _describe_ignored_references(view, features)
+    parts += _describe_ignored_strict_stacks(view, features)
     return " and ".join(parts)
+
+
+def _describe_ignored_strict_stacks(view: StoreView, features: Collection[str]) -> list[str]:
+    if STRICT_STACKS in features:
+        return []
+    names = [record.spec.name for record in view.all(StackVariables) if record.is_strict]
+    return [f"strict stacks ({summarize_names(names)})"] if names else []
 
 
 def _describe_ignored_follow_users(view: StoreView, features: Collection[str]) -> list[str]:

@@ -49,7 +49,7 @@ class StackVariablesApi(Endpoints):
         ]
 
     async def list_names(self, request: web.Request) -> web.Response:
-        stack = _accessible_stack(request)
+        stack = accessible_stack(request)
         view = self._context.view
         record = find_stack_variables(view, stack)
         group = find_group_of_stack(view, stack)
@@ -70,7 +70,7 @@ class StackVariablesApi(Endpoints):
 
     async def read_values(self, request: web.Request) -> web.Response:
         """Return the project variables by name, or with `files=1` a StoredVariables. A deploy needs them to load its files."""
-        stack = _accessible_stack(request)
+        stack = accessible_stack(request)
         with suppress(Unavailable):  # the deploy that follows reports a lost quorum
             await self._context.store.barrier()
         stored = describe_stored_variables(self._context.view, stack, self._context.vault)
@@ -95,7 +95,7 @@ class StackVariablesApi(Endpoints):
 
     async def update(self, request: web.Request) -> web.Response:
         """Set and unset variables in one transaction, without changing any service."""
-        stack = _accessible_stack(request)
+        stack = accessible_stack(request)
         update = await http.read_json(request, VariablesUpdate)
         vault = self._context.vault
 
@@ -107,7 +107,7 @@ class StackVariablesApi(Endpoints):
 
     async def import_file(self, request: web.Request) -> web.Response:
         """Store an env file like `shoal env import`, unless the request is a `dry-run`, and name the variables that change."""
-        stack = _accessible_stack(request)
+        stack = accessible_stack(request)
         is_dry_run = http.query_bool(request, "dry-run")
         upload = await http.read_json(request, EnvFileUpload)
         vault = self._context.vault
@@ -131,7 +131,7 @@ class StackVariablesApi(Endpoints):
         return http.json_response(result)
 
 
-def _accessible_stack(request: web.Request) -> str:
+def accessible_stack(request: web.Request) -> str:
     stack = check_stack_name(request.match_info["name"])
     check_stack_access(stack, caller.current_caller())
     return stack

@@ -14,6 +14,7 @@ from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.checkouts.former_sources import find_former_sources
 from manager.stacks.deploys.stale_deploy import identify_revision
 from manager.stacks.revisions import find_stack, unseal_templates
+from manager.stacks.strict import is_stack_strict
 from manager.stacks.variables.variable_scope import find_variable_scope, find_variables_record, list_inherited_names
 from manager.stacks.variables.variables import read_stored_variables, read_variable_set
 from manager.state.previews.previews import find_group_of_stack, find_preview, find_preview_group
@@ -51,7 +52,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         preview_group=group.spec.name if group else "",
         is_preview_group=find_preview_group(view, name) is not None,
         is_preview_removing=preview is not None and preview.pending_delete,
-        is_strict=record is not None and record.is_strict and group is None,
+        is_strict=is_stack_strict(view, name),
     )
 
 

@@ -207,7 +207,7 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
     check_stored_variables(variables.values)
     record = find_stack_variables(view, stack) or create_variables_record(view, stack)
     if not (variables.values or variables.empty_files or record.sealed_sources or record.removed_services):
-        return [DeleteObject(record)]
+        return [_clear_record(record)]
 
     old = stored._replace(values=with_plain_keys(stored.values))
     new = variables._replace(values=with_plain_keys(variables.values))
@@ -227,6 +227,12 @@ def store_variable_set(view: StoreView, stack: str, variables: VariableSet, vaul
     scope = find_scope_to_record(view, record, vault)
     kept = [entries[key] for key in sorted(variables.values)]
     return [PutObject(replace(record, variables=kept, scope=scope, empty_files=[*variables.empty_files]))]
+
+
+def _clear_record(record: StackVariables) -> Change:
+    if not record.is_strict:
+        return DeleteObject(record)
+    return PutObject(replace(record, variables=[], scope=VariableScope(), unapproved_user=None, unset_at_removal=[]))
 
 
 def _follows_namesake(key: str, name: str, stored: VariableSet) -> bool:

@@ -137,11 +137,16 @@ def _describe_change(view: StoreView, change: Change) -> AuditedObject | None:
 
 
 def _changed_variables(before: StackVariables | None, change: Change) -> list[str]:
-    """Return the names of all variables that are set or unset."""
+    """Return the names of all variables that are set or unset, and the strict setting if it changes."""
     assert isinstance(change.object, StackVariables)
     old = before.variables if before else []
     new = [] if isinstance(change, DeleteObject) else change.object.variables
-    return sorted({variable_key(variable.file, variable.name) for variable in {*old} ^ {*new}})
+    names = sorted({variable_key(variable.file, variable.name) for variable in {*old} ^ {*new}})
+
+    was_strict = before is not None and before.is_strict
+    if change.object.is_strict != was_strict:
+        names.append("strict: off" if was_strict else "strict: on")
+    return names
 
 
 def _newly_used_secrets(view: StoreView, change: Change) -> Iterator[AuditedObject]:

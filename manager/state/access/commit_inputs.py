@@ -39,7 +39,7 @@ def approve_variables(view: StoreView, stack: Stack) -> list[Change]:
     record = next(iter(view.find(StackVariables, "name", stack.spec.name)), None)
     if record is None or not _find_user_of_variables(view, record):
         return []
-    if not (record.variables or record.empty_files or record.removed_services):
+    if not (record.variables or record.empty_files or record.removed_services or record.is_strict):
         return [DeleteObject(record)]
     return [PutObject(replace(record, unapproved_user=""))]
 
@@ -48,7 +48,9 @@ def _record_user(view: StoreView, change: Change, user: str) -> Change:
     match change:
         case PutObject(object=StackVariables() as record) if _changes_variables(view, record):
             return PutObject(replace(record, unapproved_user=user))
-        case DeleteObject(object=StackVariables() as record) if _is_followed(view, record.spec.name):
+        case DeleteObject(object=StackVariables() as record) if record.variables and _is_followed(
+            view, record.spec.name
+        ):
             return PutObject(replace(record, variables=[], unapproved_user=user))  # `${DATA}/` would mount the root
         case PutObject(object=Stack() as stack) if _changes_files_or_images(view, stack):
             return PutObject(replace(stack, unapproved_user=user))

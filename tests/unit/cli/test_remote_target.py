@@ -44,6 +44,7 @@ CHANGING = {
     "service repin": "web node2",
     "stack deploy": "-c compose.yaml shop",
     "stack follow": "--stop shop",
+    "stack strict": "on shop",
     "env set": "A=b",
     "env unset": "A",
     "env import": "compose.env",

@@ -1,0 +1,82 @@
+"""Implements `shoal stack strict`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from cli.api.client import DaemonClient
+from cli.api.errors import ApiError, CliError
+from cli.api.urls import stack_api_path
+from cli.escape import echo
+from cli.flags.command import ShoalCommand
+from cli.names.arguments import names_argument
+from cli.session import CliSession
+from cli.stack.arguments import choose_stack_or_current, stack_name_option
+from cli.stack.commit.request import STACKS_PATH
+from cli.stack.confirm.announce import announce_remote_target
+from common.text.suggest import did_you_mean
+
+if TYPE_CHECKING:
+    from common.responses.stacks import StackJson, StrictJson
+
+_STATES = ("on", "off")
+
+
+@click.command(
+    cls=ShoalCommand, usage="[on|off] [STACK]", examples=["shoal stack strict on", "shoal stack strict shop"]
+)
+@stack_name_option
+@names_argument("STACK", required=False)
+@click.pass_obj
+def strict(session: CliSession, project: str | None, names: tuple[str, ...]) -> None:
+    """In a strict stack, scripts and followed commits get the careful outcome that a terminal has by default.
+
+    The setting can precede the first deploy, and outlasts `shoal down`. Without on or off, the command prints it.
+    """
+    state, name = _split_arguments(names)
+    stack = choose_stack_or_current(name, project)
+    try:
+        if state:
+            _change_setting(session, stack, is_strict=state == "on")
+        else:
+            setting: StrictJson = session.client.get(stack_api_path(stack, "strict"))
+            print("on" if setting["Strict"] else "off")
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        raise CliError("the manager runs an older release that does not support strict stacks: upgrade it") from None
+
+
+def _split_arguments(arguments: tuple[str, ...]) -> tuple[str | None, str | None]:
+    """Return the state and the stack. Raises UsageError."""
+    match arguments:
+        case ():
+            return None, None
+        case (state,) if state in _STATES:
+            return state, None
+        case (name,):
+            return None, name
+        case (state, name) if state in _STATES:
+            return state, name
+    raise click.UsageError("expected on or off, followed by at most one stack")
+
+
+def _change_setting(session: CliSession, stack: str, *, is_strict: bool) -> None:
+    announce_remote_target(session, "Stack", stack)
+    session.client.post(stack_api_path(stack, "strict"), enabled=str(is_strict).lower())
+    if not is_strict:
+        print(f"Stack {stack} is not strict.")
+        return
+
+    print(f"Stack {stack} is strict.", flush=True)
+    _warn_if_misspelled(session.client, stack)
+    echo("WARNING: clients before Shoal 0.8.0 ignore this setting. Upgrade those that deploy the stack.", err=True)
+
+
+def _warn_if_misspelled(client: DaemonClient, stack: str) -> None:
+    stacks: list[StackJson] = client.get(STACKS_PATH)
+    deployed = [each["Name"] for each in stacks]
+    if stack not in deployed and (suggestion := did_you_mean(stack, deployed)):
+        echo(f"WARNING: stack {stack} is not deployed{suggestion}", err=True)

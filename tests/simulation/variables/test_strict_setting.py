@@ -1,0 +1,67 @@
+"""Tests `shoal stack strict`, and that the setting is independent of the variables that it is stored with."""
+
+import pytest
+
+from common.model import StackVariables
+from tests.simulation.variables.checkout import Checkout
+
+PROJECT = {"compose.yaml": "services: {web: {image: app, restart: always}}", "app.env": "KEY=1"}
+
+
+@pytest.fixture(autouse=True)
+def project(laptop: Checkout) -> None:
+    laptop.write(PROJECT)
+
+
+def test_setting_precedes_the_first_deploy_without_creating_a_stack(laptop: Checkout) -> None:
+    assert laptop.shoal("stack strict") == "off\n"
+    assert "clients before Shoal 0.8.0 ignore" in laptop.shoal("stack strict on")
+
+    assert laptop.shoal("stack strict shop") == "on\n"
+    assert laptop.shoal("stack strict other") == "off\n"
+    assert laptop.shoal("env ls -q") == ""
+    assert laptop.cluster.get("/shoal/v1/cluster/stacks") == []
+    assert "nothing found in stack" in laptop.shoal("stack rm shop", 1)
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["env set KEY=1", "env unset KEY"],
+        ["env import --as .env app.env", "env unset KEY"],
+        ["up --wait", "env set KEY=1 --apply", "env unset KEY --apply"],
+        ["up --wait", "down"],
+        ["up --wait", "down -v"],
+        ["up --wait", "stack rm shop"],
+    ],
+)
+def test_setting_outlasts_variables_and_the_stack(laptop: Checkout, commands: list[str]) -> None:
+    laptop.shoal("stack strict on")
+    for command in commands:
+        laptop.shoal(command)
+    assert laptop.shoal("stack strict") == "on\n"
+
+    laptop.shoal("stack strict off")
+    assert not laptop.cluster.world.view.count(StackVariables)
+
+
+def test_off_keeps_the_variables(laptop: Checkout) -> None:
+    for command in ("env set KEY=1", "stack strict on", "stack strict off -p shop"):
+        laptop.shoal(command)
+    assert laptop.stored() == {"KEY": "1"}
+    assert laptop.shoal("stack strict") == "off\n"
+
+
+def test_previews_and_their_groups_are_never_strict(laptop: Checkout) -> None:
+    laptop.shoal("stack strict on")
+    assert "stack strict off shop" in laptop.shoal("preview create --domain preview.internal shop", 1)
+
+    laptop.shoal("preview create --domain preview.internal shop-pr")
+    for name in ("shop-pr", "shop-pr-1"):
+        assert "cannot be strict" in laptop.shoal(f"stack strict on {name}", 1)
+
+
+def test_wrong_arguments_are_reported(laptop: Checkout) -> None:
+    laptop.shoal("up --wait")
+    assert "stack shopp is not deployed" in laptop.shoal("stack strict on shopp")
+    assert "expected on or off" in laptop.shoal("stack strict shop on", 1)

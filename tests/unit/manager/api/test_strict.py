@@ -1,0 +1,51 @@
+"""Tests who can change the strict setting of a stack, and how it is stored."""
+
+import time
+
+import msgspec
+from msgspec.structs import replace
+
+from common.auth.caller import Caller
+from common.model import Node, StackVariables
+from common.model.feature_gates import STRICT_STACKS, SUPPORTED_FEATURES
+from manager.store.base import PutObject
+from manager.validation.version_skew import describe_ignored_settings
+from tests.harness.api_requests import ALICE, BOB, forwarded_headers
+from tests.unit.manager.api.api import NODE, Api
+
+PATH = "/shoal/v1/cluster/stacks/shop/strict"
+OFF = f"{PATH}?enabled=false"
+OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != STRICT_STACKS]
+
+
+async def test_only_users_who_deploy_the_stack_change_the_setting(manager: Api) -> None:
+    for user, expected in ((ALICE, [204, 200]), (BOB, [403, 403]), (Caller("vera", "view"), [403, 200])):
+        responses = [await manager.call(method, PATH, None, forwarded_headers(user)) for method in ("POST", "GET")]
+        assert [status for status, _ in responses] == expected
+
+
+async def test_each_change_is_audited_and_off_leaves_no_record(manager: Api) -> None:
+    for path in (PATH, OFF):
+        await manager.call("POST", path, None, forwarded_headers(ALICE))
+    assert not manager.store.view().count(StackVariables)
+
+    period = {"since": "1", "until": str(time.time())}
+    async with manager.client.get("/shoal/v1/cluster/audit", params=period) as response:
+        audit = [msgspec.json.decode(line) async for line in response.content]
+    assert sorted(entry["Objects"][0]["Fields"] for entry in audit) == [["strict: off"], ["strict: on"]]
+
+
+async def test_older_manager_prevents_only_turning_it_on(manager: Api) -> None:
+    await manager.call("POST", PATH)
+    assert describe_ignored_settings(manager.store.view(), OLDER_FEATURES) == "strict stacks (shop)"
+
+    node = manager.store.view().get(Node, NODE)
+    assert node is not None
+    engine = replace(node.description.engine, engine_version="0.7.0")
+    description = replace(node.description, hostname="old", engine=engine, features=OLDER_FEATURES)
+    await manager.store.commit([PutObject(replace(node, description=description))])
+
+    await manager.call("POST", OFF)
+    _, message = await manager.expect_error("POST", PATH)
+    assert "manager old runs an older release that does not support strict stacks" in message
+    assert await manager.get(PATH) == {"Strict": False}
