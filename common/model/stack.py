@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from common.model.base import EPOCH, Object, Spec
 from common.model.compose_import import FoundComposeProject
@@ -260,6 +261,11 @@ class GitOpsSource(Spec, frozen=True, kw_only=True):
     user: str = ""
     timeout: int = 1800 * 10**9
     explicit_path: bool = False
+
+    def changes_only_polling(self, previous: GitOpsSource) -> bool:
+        """Return whether these settings can replace `previous` without deploying the commit again."""
+        with_previous_polling = replace(self, every=previous.every, timeout=previous.timeout, secret=previous.secret)
+        return self != previous and with_previous_polling == previous
 
 
 class StackBuild(Spec, frozen=True, kw_only=True):

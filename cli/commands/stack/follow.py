@@ -18,6 +18,7 @@ from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.types import DURATION
 from cli.flags.usage import warn_ignored
+from cli.follow.undone_rollback import describe_undone_rollback
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
 from cli.stack.confirm.announce import announce_remote_target
@@ -26,7 +27,7 @@ from common.fs.gitsource import normalize_git_url
 from common.reasons import ErrorCode
 
 if TYPE_CHECKING:
-    from common.responses.stacks import FollowedFilesJson, FollowedNameJson, GitOpsStateJson, StackDetailJson
+    from common.responses.stacks import FollowedFilesJson, FollowedNameJson, StackDetailJson
 
 
 @click.command(
@@ -126,15 +127,23 @@ def follow(
     announce_remote_target(session, "Stack", name)
     if user or timeout is not None:
         _check_builds_supported(session.client, name)
-    previous = dict(_fetch_follow_state(session.client, name).get("Follow", {}))
+    deployed = _fetch_stack(session.client, name)
+    previous = dict(deployed.get("Follow", {})) if deployed else {}
     with reporting_compose_errors():
         request = merge_follow_settings(previous, request)
-    files = _confirm_files(session.client, name, request)
+        settings = request | {"URL": normalize_git_url(repository)} if previous else request
+
+    found = _find_files(session.client, name, request)
+    warnings = [_describe_override_file(name, found)]
+    if deployed and previous:
+        warnings.append(describe_undone_rollback(deployed, settings, has_credentials=bool(registries)))
+    _confirm_warnings([*filter(None, warnings)])
+
     session.client.post(stack_api_path(name, "follow"), request, headers)
     print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
     if previous:
-        _print_source_changes(name, previous, request | {"URL": normalize_git_url(repository)})
-    if files:
+        _print_source_changes(name, previous, settings)
+    if files := found.get("Files"):  # 0.4.0 returns only a name
         echo(f"Compose files: {', '.join(files)}")
     _print_commit_role(session.client, name)
 
@@ -142,7 +151,8 @@ def follow(
 def _print_commit_role(client: DaemonClient, stack: str) -> None:
     """Print nothing if the manager runs 0.6.0 or earlier."""
     with suppress(CliError):  # the stack already follows, so the command has succeeded
-        if role := _fetch_follow_state(client, stack).get("CommitRole"):
+        deployed = _fetch_stack(client, stack)
+        if deployed and (role := deployed.get("CommitRole")):
             echo(role["Description"])
 
 
@@ -155,27 +165,35 @@ def _print_source_changes(stack: str, before: Mapping[str, Any], after: Mapping[
             echo(f"Stack {stack} switches from {noun} {old} to {new}")
 
 
-def _confirm_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) -> list[str]:
-    """Return the files that the next commit uses, if they are known. Raises SilentExit if the user declines an override file."""
+def _find_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) -> FollowedFilesJson:
+    """Return the files that the next commit uses, if they are known."""
     try:
         found: FollowedFilesJson = client.post(stack_api_path(stack, "follow/name"), request, files=True)
     except ApiError as error:
         # A repository can be followed before its first commit. The other statuses come from older managers, or recur.
         if error.status == 400:
             echo(f"WARNING: cannot list the compose files: {error.message}", err=True)
-        return []
+        return {}
+    return found
 
-    files: list[str] = found.get("Files", [])  # 0.4.0 returns only a name
-    if override := found.get("NewOverrideFile"):
-        warning = (
-            f"Stack {stack} will also use {override}, which often holds development settings. "
-            f"To deploy without it, pass the path of {files[0]} as --path."
-        )
-        if is_interactive():
-            confirm(False, warning, "Nothing was changed.")
-        else:
-            echo(f"WARNING: {warning}", err=True)
-    return files
+
+def _describe_override_file(stack: str, found: FollowedFilesJson) -> str:
+    override = found.get("NewOverrideFile")
+    if not override:
+        return ""
+    return (
+        f"Stack {stack} will also use {override}, which often holds development settings. "
+        f"To deploy without it, pass the path of {found['Files'][0]} as --path."
+    )
+
+
+def _confirm_warnings(warnings: Sequence[str]) -> None:
+    """Ask one question on a terminal, and only warn a script. Raises SilentExit if the user declines."""
+    if warnings and is_interactive():
+        confirm(False, "\n".join(warnings), "Nothing was changed.")
+        return
+    for warning in warnings:
+        echo(f"WARNING: {warning}", err=True)
 
 
 def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, Any]) -> str:
@@ -188,13 +206,13 @@ def _find_stack_name(client: DaemonClient, default: str, request: Mapping[str, A
         return default  # the manager runs 0.3.0, or the next request reports the missing secret
 
 
-def _fetch_follow_state(client: DaemonClient, stack: str) -> GitOpsStateJson:
+def _fetch_stack(client: DaemonClient, stack: str) -> StackDetailJson | None:
     try:
         deployed: StackDetailJson = client.get(stack_api_path(stack), projects=0)
     except ApiError as error:
         if error.status != 404:
             raise
-        return {}
+        return None
     return deployed
 
 

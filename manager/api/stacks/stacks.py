@@ -32,6 +32,7 @@ from common.responses.stacks import (
     StackOriginsJson,
     StackSummaryJson,
 )
+from common.revision_notes import ROLLBACK_NOTE_PREFIX
 from manager.api.base import Endpoints
 from manager.api.networks.ports import local_port_owners
 from manager.api.services.locate import node_location_fields
@@ -50,7 +51,6 @@ from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_
 from manager.stacks.deploys.ports import check_port_conflicts
 from manager.stacks.deploys.reported_notes import without_reported_notes
 from manager.stacks.deploys.rollback import (
-    ROLLBACK_NOTE_PREFIX,
     describe_undone_rollback,
     find_directly_updated_services,
 )

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from common.model import Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import DEPLOY_PROGRESS
 from common.model.stack import REACHED_STATES, STABLE
+from common.revision_notes import ROLLBACK_NOTE_PREFIX
 from manager.stacks.plans.object_plan import ObjectDeployPlan
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.spec_diff import FieldChange
@@ -22,7 +23,6 @@ from manager.state.tasks.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
 
-ROLLBACK_NOTE_PREFIX = "rollback to "  # in `Revision.note`, followed by the number
 _NOT_RUN = FieldChange(name="state", old="", new="stopped, because a rollback runs no migration")
 
 

@@ -27,6 +27,7 @@ from common.model import (
 from common.model.feature_gates import STACK_BUILDS
 from common.model.stack import BUILDING, DEPLOYED, FAILED
 from common.protocol.gitops_api import DeployCommitRequest, PollRepositoryRequest
+from common.revision_notes import COMMIT_NOTE_PREFIX
 from common.text.commits import format_commit
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
 from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
@@ -85,10 +86,8 @@ def enable_gitops_sync(
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
     if not credentials and source.url == previous.url:
         sealed = stack.credentials
-    with_previous_polling = replace(source, every=previous.every, timeout=previous.timeout, secret=previous.secret)
-    is_only_polling = source != previous and with_previous_polling == previous
     # Deploying the commit again would undo `up` or a rollback.
-    commit = stack.commit if is_only_polling and not credentials else ""
+    commit = stack.commit if source.changes_only_polling(previous) and not credentials else ""
     return [PutObject(replace(stack, follow=source, commit=commit, sync_error="", credentials=sealed))]
 
 
@@ -249,7 +248,7 @@ def plan_commit_deploy(view: StoreView, prepared: PreparedDeployment, vault: Vau
     source = deployment.source or build.source
     deployment = replace(deployment, author=stack.follow.url, source=source, moved_tags=KEEP_OFFICIAL)
     prepared = prepared._replace(deployment=deployment)
-    note = f"commit {format_commit(source.commit)}"
+    note = f"{COMMIT_NOTE_PREFIX}{format_commit(source.commit)}"
     plan_commit = partial(plan_deploy, view, prepared, vault, note=note, start_stopped=False)
     planned = plan_commit(rerun_exited=False)
     if planned.plan.changed:

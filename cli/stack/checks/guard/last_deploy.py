@@ -21,6 +21,7 @@ from cli.stack.checkout.value_files import ENV_FILE, INTERPOLATION, ValueRead
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.names import Sections
 from common.compose.variables import PROJECT_TEMPLATE, split_variable_key, variable_key
+from common.revision_notes import COMMIT_NOTE_PREFIX
 
 if TYPE_CHECKING:
     from common.responses.stacks import RevisionJson
@@ -122,7 +123,7 @@ class LastDeploy:
     def has_followed_commit(self) -> bool:
         """Whether a followed repository has deployed the stack. `stack sync --force` clears `Commit`."""
         notes = (revision.get("Note", "") for revision in self._revisions)
-        return bool(self._followed_commit) or any(note.startswith("commit ") for note in notes)
+        return bool(self._followed_commit) or any(note.startswith(COMMIT_NOTE_PREFIX) for note in notes)
 
     @property
     def is_new_follow(self) -> bool:
