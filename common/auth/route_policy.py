@@ -200,6 +200,7 @@ POST   /shoal/v1/cluster/receivers                                       manager
 DELETE /shoal/v1/cluster/receivers/{name}                                managers
 GET    /shoal/v1/cluster/receivers/{name}                                managers
 POST   /shoal/v1/cluster/receivers/{name}/test                           managers
+POST   /shoal/v1/cluster/services/plan-start         deploy              managers
 POST   /shoal/v1/cluster/services/start              deploy              managers
 POST   /shoal/v1/cluster/services/stop               deploy              managers
 POST   /shoal/v1/cluster/services/{id}/approve       deploy              managers

@@ -33,6 +33,9 @@ from common.model.web import RequestFailure, WebRoute
 from common.older_messages import infer_failed_task, infer_reason
 
 SECOND = 1_000_000_000
+# The values of `Service.stop_cause`.
+STOPPED_AS_CANCELED = "canceled"  # a `stop` or `kill` named it while it ran
+STOPPED_AS_FINISHED = "finished"  # it had finished, and a deploy stored it as stopped instead of running it again
 _NO_NEW_PRIVILEGES = ("no-new-privileges", "no-new-privileges:true", "no-new-privileges=true")
 
 
@@ -580,6 +583,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `unblocked_generation`: the (spec version, job iteration) whose dependencies have been met (manager/state/tasks/slots.py).
     - `dependency_generations`: the same pair for each dependency with `restart`, as of that time.
     - `stopped`: a user has stopped all tasks, regardless of the spec. A new spec clears it.
+    - `stop_cause`: set only while it is stopped, and only if that decides whether it starts (manager/state/services/rerun_decision.py).
     - `maintenance`: a user has closed all routes (manager/state/web/maintenance.py). A new spec keeps it.
     - `stop`: set while an ordered stop is in progress. With `pending_delete`, the service is deleted afterward.
     - `resumes_after_restore`: an in-place restore stopped the service, and starts it again. A user's stop clears it.
@@ -620,6 +624,7 @@ class Service(Object, frozen=True, kw_only=True):
     previous_credentials: bytes = field(name="PreviousAccount", default=b"")
     stopped: bool = False
     stop: StopProgress | None = None
+    stop_cause: str = ""
     maintenance: bool = False
     policy: ServicePolicy | None = None
     restored_ports: list[str] = []

@@ -19,7 +19,7 @@ DEPLOYING, SUCCEEDED, FAILED, SUPERSEDED = "deploying", "succeeded", "failed", "
 # The states of a service in a revision are DEPLOYING, FAILED, SUPERSEDED and these (manager/state/stacks/progress.py).
 STABLE = "stable"
 COMPLETED = "completed"
-SKIPPED = "skipped"  # a migration that a rollback has not run
+SKIPPED = "skipped"  # a job whose definition was deployed without running it, such as a migration in a rollback
 ROLLED_BACK = "rolled back"
 REACHED_STATES = (STABLE, COMPLETED, SKIPPED)
 # The statuses of a build are FAILED and these (manager/stacks/gitops/builds.py).
@@ -125,6 +125,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
     - `other_services`: those of another project (common/service_selection.py). They stay unless this one takes their place.
     - `always_enabled`: the services without profiles, if the command names services.
+    - `is_edit`: the project is an edited revision, which has all of the stack's services and none of their profiles.
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes. On a development node, the requested services are replaced.
     - `volumes`: this stack's volumes on the node that received the request.
@@ -188,6 +189,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     local_networks: list[str] | None = None
     other_services: list[str] = []
     always_enabled: list[str] = []
+    is_edit: bool = False
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):
@@ -316,6 +318,13 @@ class RemovedService(Spec, frozen=True, kw_only=True):
     former_services: tuple[tuple[str, int], ...] = ()
 
 
+class StackProject(Spec, frozen=True, kw_only=True):
+    """Lists the compose keys of the services that were deployed from one set of files. `has_named_files` is `ProjectOrigin.named`."""
+
+    services: list[str] = []
+    has_named_files: bool = False
+
+
 class Stack(Object, frozen=True, kw_only=True):
     """Stores a stack.
 
@@ -329,6 +338,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `project_ids`: the `Deployment.project_id` of each of those directories.
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
     - `enabled_services`: see manager/stacks/services/enabled_services.py. Versions before 0.7.0 do not record them.
+    - `projects`: see manager/stacks/services/projects.py. Versions before 0.8.0 do not record them.
     - `unapproved_user`: see manager/state/access/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
@@ -353,6 +363,7 @@ class Stack(Object, frozen=True, kw_only=True):
     reported_notes: dict[str, list[str]] = {}
     is_new_follow: bool = False
     enabled_services: list[str] | None = None
+    projects: list[StackProject] = []
 
     @property
     def current_revision(self) -> Revision:

@@ -1,6 +1,6 @@
 """Declares the responses of the operations on services that Docker lacks."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class JobRunJson(TypedDict):
@@ -10,9 +10,10 @@ class JobRunJson(TypedDict):
 
 
 class ServicesStartedJson(TypedDict):
-    """Describes the response of POST /cluster/services/start. `Skipped` has IDs."""
+    """Describes the response of POST /cluster/services/start and /cluster/services/plan-start. `Skipped` has IDs."""
 
     Skipped: list[str]
+    Notes: NotRequired[list[str]]  # name the finished and canceled jobs among them
 
 
 class SyncRecordedJson(TypedDict):

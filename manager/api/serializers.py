@@ -84,6 +84,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "respecified_at",
         "scaled_at",
         "stop",
+        "stop_cause",
         "resumes_after_restore",
         "unblocked_generation",
         "dependency_generations",

@@ -36,7 +36,7 @@ def is_migration(progress: ServiceProgress) -> bool:
 
 
 def is_skipped_migration(view: StoreView, service: Service) -> bool:
-    """Return whether a rollback has restored the service's definition without running it."""
+    """Return whether a rollback or another deploy has stored the service's definition without running it."""
     progress = current_progress(view, service) if service.stopped else None
     return progress is not None and progress.state == SKIPPED
 

@@ -23,6 +23,7 @@ from manager.state.services.stable_version import (
     with_restart_fallback,
     with_stable_version,
 )
+from manager.state.services.stop_order import with_stop_of
 from manager.state.tasks.canary import (
     IN_PROGRESS_MESSAGE,
     awaits_approval,
@@ -258,7 +259,7 @@ def readmit_service(view: StoreView, service: Service) -> Service:
     spec = _readmit_spec(view, service.spec, service, caller.current_caller(), keeps_limits=True)
     if is_job(service):
         return replace(service, spec=spec)
-    return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
+    return with_stop_of(service, with_policy(apply_service_spec(service, spec)))
 
 
 def _wake_to_verify_update(view: StoreView, before: Service, after: Service) -> Service:
@@ -283,7 +284,7 @@ def refresh_traefik_middlewares(view: StoreView, service: Service) -> Service:
         spec = replace(spec, traefik_middlewares={})
     if is_job(service) or uses_ingress(spec) == uses_ingress(service.spec):
         return replace(service, spec=spec)
-    return replace(with_policy(apply_service_spec(service, spec)), stopped=service.stopped)
+    return with_stop_of(service, with_policy(apply_service_spec(service, spec)))
 
 
 def _readmit_spec(

@@ -12,12 +12,17 @@ from common.ids import random_object_id
 from common.model import Service
 from common.model.base import EngineSpec
 from common.model.feature_gates import OPERATIONS
+from common.model.service import STOPPED_AS_CANCELED
 from common.one_off import ONE_OFF_LABEL
 from common.responses.services import ServicesStartedJson
 from manager.api.base import Endpoints
+from manager.loops.services.rerun_facts import decide_reruns, read_run_state, service_key
+from manager.stacks.revisions import find_stack
+from manager.stacks.services.projects import read_projects
 from manager.stacks.services.rerun import start_service
-from manager.state.lookup import require_object
+from manager.state.lookup import require_object, stack_name_of
 from manager.state.progress_lookup import is_skipped_migration
+from manager.state.services.rerun_decision import RerunRequest, RunState, describe_skipped_jobs
 from manager.state.services.stop_order import mark_stopped_in_order
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
@@ -29,11 +34,14 @@ SERVICES_PATH = "/shoal/v1/cluster/services"
 class StartServicesRequest(EngineSpec, frozen=True, kw_only=True):
     services: list[str]  # IDs or names
     run_skipped: bool = False  # also start the migrations that a rollback restored without running them
+    named: list[str] | None = None  # those that the user has named; None stands for all
+    enabled: list[str] | None = None  # the compose keys that the command's files enable, if it has files
 
 
 class StopServicesRequest(EngineSpec, frozen=True, kw_only=True):
     services: list[str]  # IDs or names
     timeout: int | None = None  # seconds until tasks are killed; a negative value is ignored
+    is_named: bool = False  # the user has named each service, which cancels a running job
 
 
 class ServiceStartStopApi(Endpoints):
@@ -45,6 +53,7 @@ class ServiceStartStopApi(Endpoints):
             web.post(f"{PATH}/start", self.start),
             web.post(f"{SERVICES_PATH}/stop", self.stop_in_order),
             web.post(f"{SERVICES_PATH}/start", self.start_together),
+            web.post(f"{SERVICES_PATH}/plan-start", self.plan_start),
         ]
 
     async def stop_in_order(self, request: web.Request) -> web.Response:
@@ -53,7 +62,10 @@ class ServiceStartStopApi(Endpoints):
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_managers_support(view, OPERATIONS, "ordered stops")
-            stopped = mark_stopped_in_order(view, _require_services(view, body.services), body.timeout)
+            services = _require_services(view, body.services)
+            if body.is_named:
+                services = [_mark_canceled(view, service) for service in services]
+            stopped = mark_stopped_in_order(view, services, body.timeout)
             return [PutObject(replace(service, resumes_after_restore=False)) for service in stopped], None
 
         return await self._commit_and_respond(build)
@@ -62,20 +74,51 @@ class ServiceStartStopApi(Endpoints):
         """Start all services or none. One-off commands are skipped, because they must not run twice."""
         body = await http.read_json(request, StartServicesRequest)
 
-        def build(view: StoreView) -> tuple[Sequence[Change], list[str]]:
+        def build(view: StoreView) -> tuple[Sequence[Change], ServicesStartedJson]:
+            services = _require_services(view, body.services)
+            response = self._find_skipped_jobs(view, services, body)
             changes: list[Change] = []
-            skipped = []
-            for service in _require_services(view, body.services):
-                if ONE_OFF_LABEL in service.spec.labels or (
-                    is_skipped_migration(view, service) and not body.run_skipped
-                ):
-                    skipped.append(service.id)
+            for service in services:
+                if service.id in response["Skipped"]:
+                    continue
+                is_awaiting_name = _was_skipped_by_rollback(view, service) and not body.run_skipped
+                if ONE_OFF_LABEL in service.spec.labels or is_awaiting_name:
+                    response["Skipped"].append(service.id)
                 else:
                     changes += start_service(view, service, random_object_id)
-            return changes, skipped
+            return changes, response
 
-        response: ServicesStartedJson = {"Skipped": await self._context.transact(build)}
-        return http.json_response(response)
+        return http.json_response(await self._context.transact(build))
+
+    async def plan_start(self, request: web.Request) -> web.Response:
+        """Return the jobs that a start would skip. `restart` needs them first, because it handles one service at a time."""
+        body = await http.read_json(request, StartServicesRequest)
+
+        def build(view: StoreView) -> tuple[Sequence[Change], ServicesStartedJson]:
+            return (), self._find_skipped_jobs(view, _require_services(view, body.services), body)
+
+        return http.json_response(await self._context.transact(build))
+
+    def _find_skipped_jobs(
+        self, view: StoreView, services: list[Service], body: StartServicesRequest
+    ) -> ServicesStartedJson:
+        if body.named is None:
+            return {"Skipped": []}
+
+        named = {service.id for service in _require_services(view, body.named)}
+        skipped = []
+        notes = []
+        for stack in sorted(set(map(stack_name_of, services)) - {""}):
+            ids = {service_key(service): service.id for service in services if stack_name_of(service) == stack}
+            request = RerunRequest(
+                covered=frozenset(ids),
+                named=frozenset(key for key in ids if ids[key] in named),
+                enabled=None if body.enabled is None else frozenset(body.enabled),
+            )
+            reasons = decide_reruns(view, stack, request, read_projects(find_stack(view, stack), self._context.vault))
+            skipped += [ids[key] for key in reasons]
+            notes += describe_skipped_jobs(reasons)
+        return {"Skipped": skipped, "Notes": notes}
 
     async def stop(self, request: web.Request) -> web.Response:
         def mark_stopped(view: StoreView, service: Service) -> Sequence[Change]:
@@ -95,6 +138,17 @@ class ServiceStartStopApi(Endpoints):
 
         await self._context.transact(build)
         return http.empty_response()
+
+
+def _mark_canceled(view: StoreView, service: Service) -> Service:
+    """A service that no longer runs keeps the record of how it ended."""
+    if read_run_state(view, service) is not RunState.RUNNING:
+        return service
+    return replace(service, stop_cause=STOPPED_AS_CANCELED)
+
+
+def _was_skipped_by_rollback(view: StoreView, service: Service) -> bool:
+    return is_skipped_migration(view, service) and not service.stop_cause
 
 
 def _require_services(view: StoreView, references: list[str]) -> list[Service]:

@@ -13,15 +13,13 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from common.compose.service_names import compose_service_key
 from common.errors import ShoalError
-from common.model import EPOCH, Service, Stack, Task
+from common.model import EPOCH, Service, Task
 from common.model.service import Dependency
 from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
-from manager.loops.services.stopped import has_exited
+from manager.loops.services.rerun_facts import is_rerun_prevented
 from manager.loops.updates.rollback import UpdateFailure, roll_back_service
-from manager.state.lookup import stack_name_of
 from manager.state.services.dependencies import (
     first_unmet_dependency,
     has_failed_condition,
@@ -92,7 +90,7 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
         changed = any(
             service.dependency_generations.get(name, current) != current for name, current in generations.items()
         )
-        if changed and _is_inactive_and_exited(view, service):
+        if changed and is_rerun_prevented(view, service):
             yield PutObject(replace(service, dependency_generations=service.dependency_generations | generations))
         elif changed and not is_job(service) and (status is None or status.completed_at is not None):
             yield PutObject(admit_forced_restart(view, service))
@@ -111,14 +109,6 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
                 update_status=status,
             )
         )
-
-
-def _is_inactive_and_exited(view: StoreView, service: Service) -> bool:
-    """Return whether a restart would rerun a service that the last deploy did not enable, such as a finished restore."""
-    key = compose_service_key(service.spec.name, service.spec.labels)
-    stacks = view.find(Stack, "name", stack_name_of(service))
-    is_inactive = any(stack.enabled_services is not None and key not in stack.enabled_services for stack in stacks)
-    return is_inactive and has_exited(view, service)
 
 
 def _has_held_trial_task(view: StoreView, service: Service) -> bool:

@@ -16,6 +16,7 @@ from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
+from manager.loops.services.rerun_facts import is_rerun_prevented
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
 from manager.state.grants import create_deploy_caller
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
@@ -28,6 +29,7 @@ from manager.state.services.stable_version import (
     with_restored_version,
     with_rollback_fallback,
 )
+from manager.state.services.stop_order import with_stop_of
 from manager.state.stacks.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.stacks.progress import with_progress, with_rollback
 from manager.state.tasks.slots import awaits_dependencies, is_job, should_task_run
@@ -124,7 +126,7 @@ class _RollbackPlanner:
                     restored = with_rollback_fallback(service, restored, attempt)
                 keeps_values = True
         if self._failure or service is not self._service:
-            restored = replace(restored, stopped=service.stopped)  # only a user starts a stopped service
+            restored = with_stop_of(service, restored)  # only a user starts a stopped service
 
         status = UpdateStatus(state="rollback_started", started_at=self._view.now)
         status = status.with_message(cause.message, cause.reason, cause.task_id)
@@ -293,8 +295,10 @@ def _is_used_by_server(view: StoreView, volume: str) -> bool:
 
 
 def _is_server(view: StoreView, service: Service) -> bool:
-    """Return whether the service runs or was stopped while it ran. A migration is left alone, because it would run again."""
+    """Return whether the service runs or was stopped while it ran. A job is left alone, because it would run again."""
     if is_job(service) or is_awaited_to_complete(view, service):
+        return False
+    if not service.stopped and is_rerun_prevented(view, service):
         return False
     if service.fallback or (service.stopped and is_marked_stable(view, service)):
         return True

@@ -32,7 +32,7 @@ def close_replaced_progress(view: StoreView, planned: StoreView, stack: Stack) -
 def start_progress(
     planned: StoreView, before: Stack, revised: Stack, steps: Iterable[DeployPlanStep], skipped: Collection[str]
 ) -> Stack:
-    """Return `revised` with a record for each service of its current revision. `skipped` lists the migrations of a rollback."""
+    """Return `revised` with a record for each service of its current revision. `skipped` lists the jobs that do not run."""
     service_steps = {step.name: step for step in steps if step.kind == "service"}
     progress = {}
     for key in revised.current_revision.project.get("services", {}):

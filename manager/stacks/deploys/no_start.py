@@ -7,6 +7,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState
+from common.model.service import STOPPED_AS_FINISHED
+from manager.loops.services.stopped import has_exited
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.services.rerun import finished_tasks
@@ -28,7 +30,7 @@ def without_starting_services(
             changes.append(change)
         elif isinstance(subject, Service) and is_held(view, subject.id):
             stopped_names.add(subject.spec.name)
-            changes.append(PutObject(replace(subject, stopped=True)))
+            changes.append(PutObject(replace(subject, stopped=True, stop_cause=_find_stop_cause(view, subject.id))))
         elif not _is_rerun(view, subject, is_held):
             changes.append(change)
 
@@ -38,6 +40,16 @@ def without_starting_services(
     ]
     changed = any(step.action != "keep" or step.restarts for step in steps)
     return planned._replace(plan=replace(planned.plan, steps=steps, changed=changed, no_start=True), changes=changes)
+
+
+def _find_stop_cause(view: StoreView, service_id: str) -> str:
+    """A new version would hide that the service has finished."""
+    service = view.get(Service, service_id)
+    if service is None:
+        return ""
+    if service.stopped:
+        return service.stop_cause
+    return STOPPED_AS_FINISHED if has_exited(view, service) else ""
 
 
 def _is_inactive(view: StoreView, service_id: str) -> bool:

@@ -30,8 +30,8 @@ from manager.stacks.deploys.rollback import (
     find_migrations,
     find_skipped_migrations,
     release_restored_services,
-    without_running,
 )
+from manager.stacks.deploys.skipped_jobs import find_jobs_to_skip, without_migration, without_rerun
 from manager.stacks.history.serving import find_service_sources
 from manager.stacks.networks.local_networks import with_local_networks
 from manager.stacks.networks.networks import describe_outdated_networks, plan_network
@@ -53,6 +53,7 @@ from manager.stacks.services.maintenance import carry_over_maintenance
 from manager.stacks.services.moved_tags import apply_moved_tag_policy
 from manager.stacks.services.one_off import OneOffOptions, derive_one_off_spec
 from manager.stacks.services.other_project import keep_other_project
+from manager.stacks.services.projects import record_projects
 from manager.stacks.services.removed_services import record_removed_services
 from manager.stacks.services.renames import with_rename_fallbacks
 from manager.stacks.services.services import DesiredService, MissingReference, plan_service
@@ -69,6 +70,7 @@ from manager.stacks.volumes.shared_volumes import check_no_second_data_store, fo
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.dependencies import is_awaited_to_complete
+from manager.state.services.rerun_decision import describe_skipped_jobs
 from manager.state.services.stable_version import without_fallback
 from manager.state.stacks.legacy_progress import convert_legacy_stack
 from manager.state.stacks.path_files import with_deployed_files
@@ -121,6 +123,9 @@ def plan_deploy(
     skipped = find_migrations(restored, prepared.services) if restored else set()
     if keeps_release:
         skipped = find_skipped_migrations(view, prepared.services)
+    has_files = not (restored or keeps_release or _is_edit_of_checkout(view, prepared))
+    skipped_jobs = find_jobs_to_skip(view, prepared, vault, has_files=has_files, starts_stopped=not keeps_release)
+    skipped_jobs = {key: reason for key, reason in skipped_jobs.items() if key not in skipped}
     planner = _DeployPlanner(
         view,
         prepared,
@@ -129,6 +134,7 @@ def plan_deploy(
         start_stopped=start_stopped,
         rerun_exited=rerun_exited,
         skipped=skipped,
+        skipped_jobs=skipped_jobs,
         live=live_specs,
     )
     if planner.errors:
@@ -148,7 +154,7 @@ def plan_deploy(
     if restored:
         kept_sources = restored.service_sources | kept_sources
     revised = record_service_sources(before, revised, deployment.source, kept_sources)
-    revised = start_progress(planner.planned_view, before, revised, planner.steps, skipped)
+    revised = start_progress(planner.planned_view, before, revised, planner.steps, {*skipped, *skipped_jobs})
     delivering = () if keeps_release else prepared.services.values()
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
     if keeps_release:
@@ -156,6 +162,7 @@ def plan_deploy(
     revised = record_removed_services(view, planner.planned_view, revised)
     is_from_files = requested.origin is not None and not (restored or keeps_release)
     revised = record_enabled_services(before, revised, requested, is_from_files=is_from_files)
+    revised = record_projects(before, revised, requested, vault, is_from_files=is_from_files)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 
@@ -164,6 +171,7 @@ def plan_deploy(
     notes += planner.warnings
     notes += failover_notes.values()
     notes += maintenance_notes
+    notes += describe_skipped_jobs(skipped_jobs)
     notes += update_config_warnings(prepared)
     notes += inferred_order_warnings(view, prepared)
     image_volumes = deployment.image_volumes
@@ -178,6 +186,12 @@ def plan_deploy(
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
     return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments))
+
+
+def _is_edit_of_checkout(view: StoreView, prepared: PreparedDeployment) -> bool:
+    """Return whether the project only stands in for the files from which the stack was deployed."""
+    stack = find_stack(view, prepared.name)
+    return prepared.deployment.is_edit and stack is not None and stack.origin is not None
 
 
 def _limit_to_affected_services(view: StoreView, prepared: PreparedDeployment) -> PreparedDeployment:
@@ -252,6 +266,7 @@ class _DeployPlanner:
         start_stopped: bool,
         rerun_exited: bool,
         skipped: Collection[str] = (),
+        skipped_jobs: Collection[str] = (),
         live: Collection[str] = (),
     ) -> None:
         name, deployment, translated, services, spared = prepared
@@ -262,6 +277,7 @@ class _DeployPlanner:
         self._stack_name, self._deployment, self._vault, self._new_id = name, deployment, vault, ids
         self._start_stopped, self._rerun_exited = start_stopped, rerun_exited
         self._skipped = skipped
+        self._skipped_jobs = skipped_jobs
         self._live = live
         self._view, self.planned_view = view, UncommittedChangesView(view)
         policies = [runtime_policy(spec.labels) for spec in services.values()]  # empty if all services have errors
@@ -362,14 +378,15 @@ class _DeployPlanner:
             name = spec.name.lower()
             existing = current.get(name) or next(iter(self._view.find(Service, "name", name)), None)
             image = self._deployment.images.get(key, PinnedImage())
+            may_start = key not in self._skipped and key not in self._skipped_jobs
             desired = DesiredService(
                 key,
                 spec,
                 image,
                 self._deployment.credentials.get(key, ""),
                 self._deployment.renew_volumes,
-                self._start_stopped and key not in self._skipped,
-                self._rerun_exited and key not in self._skipped,
+                self._start_stopped and may_start,
+                self._rerun_exited and may_start,
                 middlewares,
                 stale_tasks,
                 key in recreated,
@@ -389,7 +406,11 @@ class _DeployPlanner:
         spec = with_local_networks(self.planned_view, desired.spec, self._deployment.local_networks)
         desired = desired._replace(spec=with_owner_versions(self.planned_view, spec))
         plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
-        return without_running(self._view, plan, existing) if desired.key in self._skipped else plan
+        if desired.key in self._skipped:
+            return without_migration(self._view, plan, existing)
+        if existing and desired.key in self._skipped_jobs:
+            return without_rerun(self._view, plan, existing)
+        return plan
 
     def _remove_orphans(self, kind: type[Any], requests: Iterable[dict[str, Any]]) -> None:
         """Mark objects that are no longer in the project for deletion. A control loop deletes them when they are unused."""

@@ -7,23 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from msgspec.structs import replace
-
 from common.model import Revision, Service, ServiceSpec, Stack
 from common.model.feature_gates import DEPLOY_PROGRESS
 from common.model.stack import REACHED_STATES, STABLE
 from common.revision_notes import ROLLBACK_NOTE_PREFIX
-from manager.stacks.plans.object_plan import ObjectDeployPlan
-from manager.stacks.plans.plan import DeployPlanStep
-from manager.stacks.plans.spec_diff import FieldChange
 from manager.state.progress_lookup import is_migration, is_skipped_migration
 from manager.state.services.dependencies import resolve_dependency
-from manager.state.services.health import HEALTHY, assess_health
 from manager.state.tasks.slots import without_dependency_wait
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import find_outdated_manager
-
-_NOT_RUN = FieldChange(name="state", old="", new="stopped, because a rollback runs no migration")
 
 
 def describe_undone_rollback(stack: Stack, target: int) -> list[str]:
@@ -66,30 +58,6 @@ def find_directly_updated_services(view: StoreView, stack: Stack) -> set[str]:
 def find_skipped_migrations(view: StoreView, specs: Mapping[str, ServiceSpec]) -> set[str]:
     existing = ((key, service) for key, spec in specs.items() for service in view.find(Service, "name", spec.name))
     return {key for key, service in existing if is_skipped_migration(view, service)}
-
-
-def without_running(view: StoreView, plan: ObjectDeployPlan, existing: Service | None) -> ObjectDeployPlan:
-    """Return a migration's plan with the service stopped, unless it is unchanged and has completed."""
-    step = replace(plan.step, restarts=0, restart_causes=[])
-    if existing and step.action == "keep" and (existing.stopped or _has_completed(view, existing)):
-        return ObjectDeployPlan(step, plan.changes)
-
-    planned = (change.object for change in plan.changes if isinstance(change.object, Service))
-    service = next(planned, existing)
-    assert service is not None
-    return ObjectDeployPlan(_describe_stop(step), (PutObject(replace(service, stopped=True)),))
-
-
-def _has_completed(view: StoreView, service: Service) -> bool:
-    health = assess_health(view, service)
-    return health.state == HEALTHY and not health.running
-
-
-def _describe_stop(step: DeployPlanStep) -> DeployPlanStep:
-    fields = [field for field in step.fields if field.name != "state"]
-    shown = [field for field in step.display_fields if field.name != "state"]
-    action = "update" if step.action == "keep" else step.action
-    return replace(step, action=action, fields=[*fields, _NOT_RUN], display_fields=[*shown, _NOT_RUN])
 
 
 def release_restored_services(planned: StoreView, changes: Collection[Change]) -> list[Change]:

@@ -43,7 +43,7 @@ def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequen
         _check_ports_free(view, service)
     if service.stopped:
         check_host_paths_located(view, service, service.spec)
-        return (PutObject(replace(_with_dependency_wait(service), stopped=False)),)
+        return (PutObject(replace(_with_dependency_wait(service), stopped=False, stop_cause="")),)
     tasks = finished_tasks(view, service)
     return rerun_tasks(view, service, tasks, ids) if tasks else ()
 

@@ -94,6 +94,15 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
     return None
 
 
+def is_blocked_by_stopped(view: StoreView, service: Service, dependency: Dependency, target: Service) -> bool:
+    """Return whether the service's new tasks would wait for as long as `target` stays stopped."""
+    if _is_condition_met(view, target, dependency.condition):
+        return False
+    if dependency.condition == "completed" and is_stopped_after_completion(view, target):
+        return False
+    return _is_required(view, service, dependency, target)
+
+
 def find_stopped_dependency(view: StoreView, service: Service) -> Service | None:
     """Return a stopped service that a new version of `service` would wait for, directly or through other waiting services.
 

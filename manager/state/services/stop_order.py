@@ -52,6 +52,11 @@ def _break_cycles(order: dict[str, list[str]]) -> None:
             return
 
 
+def with_stop_of(before: Service, after: Service) -> Service:
+    """Return `after` as stopped or started as `before` was, because a new spec starts a service."""
+    return replace(after, stopped=before.stopped, stop_cause=before.stop_cause)
+
+
 def is_stopping(service: Service | None) -> bool:
     return service is not None and service.stopped and service.stop is not None
 

@@ -312,7 +312,7 @@ def apply_service_spec(
     With `in_place`, a change to only secrets and configs updates the running tasks instead of replacing them.
     """
     spec = preserve_autoscaled_replicas(service.spec, spec)
-    service = replace(service, respecified_at=service.version.index, stopped=False)
+    service = replace(service, respecified_at=service.version.index, stopped=False, stop_cause="")
     service = service if spec.autoscale else replace(service, scaling=None)
     before, after = service.spec.task_template, spec.task_template
     same = is_same_task_template(without_mutable_fields(after), without_mutable_fields(before)) or (

@@ -85,6 +85,7 @@ def read_compose_project(
         templates=_build_templates(compose, base, kept),
         legacy_services=before,
         inactive=inactive,
+        is_edit="Editable" in stored,
         notes=[*compose.warnings, *notes],
     )
 
