@@ -36,13 +36,14 @@ from common.projectfiles.listing import EMPTY_DIRECTORY, TEXT, Listing, encode_n
 from common.projectfiles.manifest import FOLLOWED_CHECKOUT, FilesManifest, FileTracking, read_ignore_files
 
 _MAX_TAG_NAME_LENGTH = 60
+_USUAL_DIRECTORY_MODES = (0o700, 0o750, 0o755, 0o775, 0o777)
 
 
 class FileDelivery(NamedTuple):
     """Describes the files of one path that differ from the deployed ones, or are not in the registry.
 
     `location` is the path on this machine. The files are uploaded as `tag`. `combination` is the query of the request that then adds
-    the deployed files that this checkout lacks, if one is needed.
+    the deployed files that this checkout lacks, if one is needed. `is_first_content` means that the cluster has no files of the path yet.
     """
 
     path: str
@@ -54,6 +55,7 @@ class FileDelivery(NamedTuple):
     deployed_image: str
     is_changed: bool
     needs_upload: bool
+    is_first_content: bool = False
 
     @property
     def is_new(self) -> bool:
@@ -279,9 +281,19 @@ class GenerationPlanner:
             deployed_image=source.deployed.image,
             is_changed=image != source.deployed.image,
             needs_upload=not self._is_stored(image),
+            is_first_content=not self._has_deployed_files(source),
         )
         self.deliveries.append(delivery)
         return image
+
+    def _has_deployed_files(self, source: PathSource) -> bool:
+        """A path can be deployed without files, because it was missing or empty, or held `content: data`."""
+        image = source.deployed.image
+        if not image:  # after `shoal down`, only the volume remains
+            return source.path in self.deployed.volumes and source.path not in self.deployed.contents()
+        roots = (EMPTY_DIRECTORY._replace(mode=mode) for mode in _USUAL_DIRECTORY_MODES)
+        empty = (listing_digest(with_mount_points({CONTENT_NAME: root}, source.nested)) for root in roots)
+        return source.deployed.policy != DATA and not image.endswith(tuple(empty))
 
     def _is_stored(self, image: str) -> bool:
         return bool(image) and _tag(image) in self.deployed.tags

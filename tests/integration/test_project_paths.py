@@ -454,3 +454,26 @@ def test_failed_restore_of_watched_files_is_reported_and_retried(project: Projec
     assert "restore failed" not in deploy(project)
     assert project.exec("web", "cat /data/page").strip() == "stored"
     assert project.try_shoal("plan").returncode == 0
+
+
+def test_strict_stack_stops_only_before_the_first_files_from_outside_the_project(project: Project) -> None:
+    def describe_deploy() -> tuple[int, bool]:
+        result = project.try_shoal("up", "-d")
+        return result.returncode, "would upload paths from outside" in result.stderr
+
+    project.directory.mkdir(exist_ok=True)
+    compose = f"name: {project.name}\nservices: {{web: {{{IDLE}, volumes: ['../keys:/keys:ro']}}}}"
+    (project.directory / "compose.yaml").write_text(compose)
+    project.shoal("stack", "strict", "on", project.name)
+    assert describe_deploy() == (0, False)
+
+    key = project.directory.parent / "keys/key"
+    key.parent.mkdir(mode=0o700)
+    assert describe_deploy() == (0, False)
+    key.write_text("first")
+    assert describe_deploy() == (1, True)
+
+    deploy(project)
+    project.shoal("down")
+    key.write_text("second")
+    assert describe_deploy() == (0, False)

@@ -16,6 +16,7 @@ from cli.stack.checks.local_secrets import check_local_secrets
 from cli.stack.checks.local_values import check_local_values
 from cli.stack.checks.missing_commit import check_missing_commit
 from cli.stack.checks.origin import check_origin
+from cli.stack.checks.outside_paths import check_outside_paths
 from cli.stack.checks.project_files import check_project_files
 from cli.stack.checks.renamed_directory import check_renamed_directory
 from cli.stack.checks.split_variables import check_split_variables
@@ -57,6 +58,7 @@ CHECKS = (
     Check(check_unfetched_files, DeployMode.UP | DeployMode.ONE_OFF, in_previews=True),
     Check(check_renamed_directory, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF),
     Check(check_project_files, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),
+    Check(check_outside_paths, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF, in_previews=True),
     Check(check_local_secrets, DeployMode.UP | DeployMode.FILES),
     Check(check_bind_mounts, DeployMode.UP | DeployMode.FILES | DeployMode.ONE_OFF),
 )

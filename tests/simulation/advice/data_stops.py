@@ -28,6 +28,14 @@ def mount(*volumes: str, rest: str = "") -> dict[str, str]:
     return compose(f"volumes: {[*volumes]}", rest)
 
 
+def mount_outside_path_in_a_strict_stack(team: Team) -> None:
+    team.deploy(compose())
+    team.laptop.shoal("stack strict on shop")
+    (team.directory / "keys").mkdir()
+    (team.directory / "keys/release").write_text("1")
+    team.origin.commit(mount("../../keys:/keys:ro"))
+
+
 def rename_path(team: Team) -> None:
     team.deploy(mount("./old:/data"))
     team.origin.commit(mount("./new:/data"))
@@ -219,6 +227,7 @@ SITE_VOLUME = '"shop_path.site"'
 SET_CONTENT = Remedy("x-shoal", Team.commit_at_top_level, SITE_VOLUME)
 
 DATA_STOPS = [
+    Stop(mount_outside_path_in_a_strict_stack, "would upload paths from outside", [accept(has="/keys")]),
     Stop(
         rename_path,
         "would start without the data of",

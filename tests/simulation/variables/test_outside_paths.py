@@ -1,0 +1,102 @@
+"""Tests that files from outside the repository are not uploaded unnoticed."""
+
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from tests.harness.git_repository import GitRepository
+from tests.simulation.variables.checkout import Checkout, decline
+
+UPLOAD = "would upload paths from outside"
+ADVICE = "shoal stack strict on shop"
+
+
+def mount(checkout: Checkout, volume: str, rest: str = "") -> None:
+    checkout.write({"compose.yaml": f"services: {{web: {{image: app, volumes: ['{volume}']}}}}\n{rest}"})
+
+
+def fill(directory: Path, content: str = "1") -> None:
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "release").write_text(content)  # the simulated daemon reads this file of each upload
+
+
+@pytest.fixture(autouse=True)
+def keys(laptop: Checkout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    return tmp_path / "home/.aws"
+
+
+@pytest.fixture
+def strict(laptop: Checkout) -> Checkout:
+    laptop.shoal("stack strict on shop")
+    return laptop
+
+
+@pytest.mark.parametrize("volume", ["~/.aws:/keys:ro", "~/.aws:/keys", "../home/.aws:/keys:ro", "./link:/keys:ro"])
+def test_strict_stack_stops_only_before_the_first_upload(strict: Checkout, keys: Path, volume: str) -> None:
+    fill(keys)
+    (strict.directory / "link").symlink_to(keys)
+    mount(strict, volume)
+    output = strict.shoal("up --wait", 1)
+    assert (UPLOAD in output, str(keys) in output, ADVICE in output, "Sending" in output) == (True, True, False, False)
+
+    strict.shoal("up --wait --yes")
+    fill(keys, "2")
+    assert UPLOAD not in strict.shoal("up --wait")
+
+
+def test_volume_remembers_the_upload_after_down(strict: Checkout, keys: Path) -> None:
+    fill(keys)
+    mount(strict, "~/.aws:/keys")
+    strict.shoal("up --wait --yes")
+    strict.shoal("down")
+    fill(keys, "2")
+    assert UPLOAD not in strict.shoal("up --wait")
+
+
+def test_volume_that_was_deployed_without_files_stops_once_it_gets_some(strict: Checkout, keys: Path) -> None:
+    mount(strict, "~/.aws:/keys")
+    assert UPLOAD not in strict.shoal("up --wait")
+    fill(keys)
+    assert UPLOAD in strict.shoal("up --wait", 1)
+
+
+def test_paths_that_are_not_sent_are_ignored(strict: Checkout, keys: Path) -> None:
+    fill(keys)
+    mount(strict, f"{keys}:/keys:ro")
+    assert UPLOAD not in strict.shoal("up --wait")
+    mount(strict, "~/.aws:/other", "x-shoal: {paths: {~/.aws: {content: data}}}")
+    assert UPLOAD not in strict.shoal("up --wait")
+
+
+def test_repository_is_the_boundary_unless_it_is_the_home_directory(strict: Checkout, tmp_path: Path) -> None:
+    fill(tmp_path / "shared")
+    mount(strict, "../shared:/shared:ro")
+    assert UPLOAD in strict.shoal("plan", 2)
+    GitRepository(tmp_path).commit({})
+    assert UPLOAD not in strict.shoal("plan", 2)
+    with patch.dict("os.environ", HOME=str(tmp_path)):
+        assert UPLOAD in strict.shoal("plan", 2)
+
+
+def test_one_off_command_names_the_way_to_accept_the_path(strict: Checkout, keys: Path) -> None:
+    fill(keys)
+    tool = "tool: {image: tool, profiles: [tools], volumes: ['~/.aws:/keys:ro']}"
+    strict.write({"compose.yaml": f"services: {{web: {{image: app}}, {tool}}}"})
+    strict.shoal("up --wait")
+    assert "`shoal compose create --yes tool`" in strict.shoal("compose run -d tool", 1)
+
+    strict.shoal("compose create --yes tool")
+    strict.shoal("up --wait")
+    assert UPLOAD not in strict.shoal("compose run -d tool")
+
+
+def test_without_the_setting_a_terminal_is_asked_and_a_script_is_advised(laptop: Checkout, keys: Path) -> None:
+    fill(keys)
+    mount(laptop, "~/.aws:/keys:ro")
+    with patch("cli.stack.confirm.confirmation.is_interactive", return_value=True), patch("builtins.input", decline):
+        assert "Sending" not in laptop.shoal("up --wait", 1)
+
+    output = laptop.shoal("up --wait")
+    assert output.index(UPLOAD) < output.index(ADVICE) < output.index("Sending")
