@@ -42,7 +42,7 @@ def build_variable_templates(compose: MergedComposeFiles) -> dict[str, dict[str,
 def _build_template(compose: MergedComposeFiles, uses: Sequence[VariableUse]) -> dict[str, Any]:
     settings = {}
     fixed: dict[str, str] = {}
-    for path, used, _ in uses:
+    for path, used, *_ in uses:
         if _is_applied_by_managers(path):
             section, name, key = path[:3]
             settings[key] = compose.uninterpolated.sections[section][name][key]

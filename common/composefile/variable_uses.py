@@ -20,12 +20,13 @@ from common.errors import InvalidArgument
 class VariableUse(NamedTuple):
     """Names the variables of one setting. `path` is like ("services", "web", "ports"), or shorter for the project as a whole.
 
-    `required` are those that it is known to refer to without a default.
+    `required` are those that it is known to refer to without a default. `value` is the setting before interpolation, if it is known.
     """
 
     path: tuple[str, ...]
     names: set[str]
     required: Collection[str] = ()
+    value: Any = None
 
 
 def find_variable_uses(compose: MergedComposeFiles) -> list[VariableUse]:
@@ -69,4 +70,5 @@ def _uses_in_setting(path: tuple[str, str, str], value: Any) -> Iterator[Variabl
 
 def _use_in_value(path: tuple[str, ...], value: Any, inherited: Collection[str] = ()) -> VariableUse:
     """`inherited` are the variables that the setting names without a `$`."""
-    return VariableUse(path, referenced_variables(value).union(inherited), required_variables(value).union(inherited))
+    names = referenced_variables(value).union(inherited)
+    return VariableUse(path, names, required_variables(value).union(inherited), value)

@@ -118,10 +118,10 @@ def read_former_edits(checkout: Checkout) -> dict[str, list[Source]]:
     former = compose.variables.stored.former
     edited = {}
     for owner in filter(former.get, _list_objects(compose.sections)):
-        sources = map(Source.from_json, former[owner]["Sources"])
-        edited[owner] = [
-            source for source in sources if source.edits and not checkout.identity.matches(source.checkout)
-        ]
+        if sources := [*map(Source.from_json, former[owner]["Sources"])]:
+            edited[owner] = [
+                source for source in sources if source.edits and not checkout.identity.matches(source.checkout)
+            ]
     return edited
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import NamedTuple
@@ -11,9 +11,11 @@ from cli.compose.find import ComposeProject
 from cli.stack.checkout.files import VersionedFile, VersionedFiles, digest_text
 from cli.stack.checkout.secret_files import list_secret_files
 from cli.stack.checkout.settings import Setting
+from common.compose.errors import ComposeError
 from common.compose.values import as_key_value_map
 from common.composefile.dotenv import find_dotenv_references, find_required_inputs, parse_dotenv
 from common.composefile.env_files import find_env_files
+from common.composefile.interpolate import interpolate, referenced_variables
 from common.composefile.reader import ProjectFileReader
 from common.composefile.variable_uses import VariableUse, find_variable_uses
 from common.errors import InvalidArgument
@@ -23,6 +25,8 @@ from common.fs.textfiles import decode_text
 INTERPOLATION = "interpolation"
 ENV_FILE = "env_file"
 CONTENT = "content"
+
+_PROBE = "SHOAL-PROBE-VALUE"
 
 
 class ValueFile:
@@ -110,15 +114,37 @@ class ValueReads:
 
     def find_required_interpolations(self) -> Iterator[ValueRead]:
         """Yield the references without a default, including those in the lines of env files that a setting uses."""
-        variables = self._compose.variables
-        inputs: dict[str, set[str]] = {}
-        for path in variables.files:
-            inputs |= find_required_inputs(self._compose.reader.read_text(path))
-
         for use in find_variable_uses(self._compose):
-            from_files = (name for name in use.names if variables.layers.source_of(name) not in ("cluster", "shell"))
-            names = {*use.required}.union(*(inputs.get(name, ()) for name in from_files))
+            names = self._find_indirect_inputs(use).union(use.required)
             yield from (self._look_up(use, name) for name in sorted(names))
+
+    def find_empty_interpolations(self, names: Collection[str]) -> Iterator[ValueRead]:
+        """Yield the references to those of `names` that are unset or empty, unless a default takes their place."""
+        empty = {*filter(self._is_empty, names)}
+        if not empty:
+            return
+        for use in find_variable_uses(self._compose):
+            direct = {name for name in use.names & empty if _lacks_default(use, name, self._compose.env)}
+            indirect = self._find_indirect_inputs(use) & empty
+            yield from (self._look_up(use, name) for name in sorted(direct | indirect))
+
+    def _is_empty(self, name: str) -> bool:
+        if name in self._compose.env:
+            return not self._compose.env[name]
+        return not any(values.get(name) for values in self._compose.variables.included.values())
+
+    def _find_indirect_inputs(self, use: VariableUse) -> set[str]:
+        """Return the variables that the lines of env files which the setting uses refer to without a default."""
+        layers = self._compose.variables.layers
+        from_files = (name for name in use.names if layers.source_of(name) not in ("cluster", "shell"))
+        return {each for name in from_files for each in self._required_inputs.get(name, ())}
+
+    @cached_property
+    def _required_inputs(self) -> dict[str, set[str]]:
+        inputs: dict[str, set[str]] = {}
+        for path in self._compose.variables.files:
+            inputs |= find_required_inputs(self._compose.reader.read_text(path))
+        return inputs
 
     def _look_up(self, use: VariableUse, name: str) -> ValueRead:
         variables = self._compose.variables
@@ -167,3 +193,15 @@ class ValueReads:
 
     def _open(self, kind: str, path: str) -> ValueFile:
         return self._opened.setdefault((kind, path), ValueFile(kind, self._files.at(path), self._compose.reader))
+
+
+def _lacks_default(use: VariableUse, name: str, env: Mapping[str, str]) -> bool:
+    """Return whether the setting would contain the empty variable's value, and gets no text in its place."""
+    if name not in referenced_variables(use.value):
+        return name in use.required
+    try:
+        actual = str(interpolate(use.value, env))
+        probed = str(interpolate(use.value, {**env, name: _PROBE}))
+    except ComposeError:  # the setting also requires a variable of an included project
+        return name in use.required
+    return _PROBE in probed and len(actual) <= len(probed.replace(_PROBE, ""))

@@ -1,4 +1,4 @@
-"""Keeps the sources of a stack's settings through `shoal down`, because its data can depend on an uncommitted password.
+"""Keeps the sources of a stack's settings through `shoal down`, because its data can depend on a password from an edit or a shell.
 
 They are encrypted, because a weak password could be guessed from its digest.
 """
@@ -18,6 +18,7 @@ from common.model.feature_gates import STACK_VARIABLES
 from common.volume_retention import VolumeScope, deletes_attached_volumes
 from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
+from manager.stacks.strict import is_stack_strict
 from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record
 from manager.stacks.variables.variables import create_variables_record
 from manager.state.vault import Vault
@@ -95,13 +96,24 @@ def can_create_record(view: StoreView, name: str) -> bool:
 
 
 def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesByObject:
+    """Return all sources if data may depend on an edit, and otherwise only the names of the variables from a shell."""
     sources = find_former_sources(view, name, vault)
+    had_edits = _has_edits(sources)
     stack = find_stack(view, name)
     has_data = any(has_service_data(view, service.spec) for service in view.find(Service, "stack", name))
-    if stack and (has_data or sources):
+    if stack and (has_data or sources or is_stack_strict(view, name)):
         for owner, template in unseal_templates(stack, stack.current_revision, vault).items():
             sources[owner] = describe_sources(template)
             del sources[owner]["Unstorable"]  # these are values
 
-    has_edits = any(source.get("Edits") for entry in sources.values() for source in entry["Sources"])
-    return sources if has_edits else {}
+    if _has_edits(sources) and (has_data or had_edits):
+        return sources
+    return {
+        owner: {"Sources": [], "Supplied": entry["Supplied"]}
+        for owner, entry in sources.items()
+        if entry.get("Supplied")
+    }
+
+
+def _has_edits(sources: SourcesByObject) -> bool:
+    return any(source.get("Edits") for entry in sources.values() for source in entry["Sources"])

@@ -105,6 +105,12 @@ def store_and_drop_option(team: Team, text: str) -> None:
     team.drop_flags(text)
 
 
+def lack_shell_value_of_a_strict_stack(team: Team) -> None:
+    with patch.dict(os.environ, KEY=SECRET):
+        team.deploy(compose("user: '${KEY}'"))
+    team.laptop.shoal("stack strict on shop")
+
+
 def follow_repository_after_a_deploy_with_shell_values(team: Team) -> None:
     def push(job: Clone) -> str:
         return team.cluster.push("shop", {"compose.yaml": (job.directory / "compose.yaml").read_text()})
@@ -255,6 +261,11 @@ SETTING_STOPS = [
             keep_secret("shoal env set", Team.run_here),
             Remedy("shoal up --yes", lambda team, text: team.run_here(f"{text} --wait -p shop"), lacks=SECRET),
         ],
+    ),
+    Stop(
+        lack_shell_value_of_a_strict_stack,
+        "would empty variables that the last deploy took from its shell",
+        [keep_secret("shoal env set", Team.run_here), accept(lacks=SECRET)],
     ),
     Stop(
         split_variable,

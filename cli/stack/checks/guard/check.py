@@ -13,6 +13,7 @@ from cli.stack.checkout.settings import Setting
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.guard.cause import Cause, UnintendedChange
 from cli.stack.checks.guard.edits import find_lost_edits
+from cli.stack.checks.guard.emptied_variables import find_emptied_variables
 from cli.stack.checks.guard.last_deploy import LastDeploy
 from cli.stack.checks.guard.other_files import find_added_file_changes, find_unread_file_changes
 from cli.stack.checks.guard.unrecorded_edits import find_unrecorded_edits
@@ -46,18 +47,33 @@ def check_settings(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
     changes: dict[tuple[Setting, str], UnintendedChange] = {}
     for check in _CHECKS:
         for change in check(checkout, last):
-            if change.setting.service not in stack.other_services and _takes_effect(checkout, stack.summary, change):
+            if _takes_effect(checkout, stack, change):
                 changes.setdefault((change.setting, change.variable), change)
 
+    emptied = []
+    for change in find_emptied_variables(checkout, last, is_strict=stack.is_strict):
+        key = (change.setting, change.variable)
+        is_stopped = key in changes and changes[key].cause.stops_script and not changes[key].cause.is_note
+        if is_stopped or change.setting.service in stack.kept_services or not _takes_effect(checkout, stack, change):
+            continue
+        emptied.append(change)
+        if stack.is_strict:  # otherwise, scripts keep the plan's note about it
+            changes.pop(key, None)
+    return _describe_by_cause([*changes.values(), *emptied])
+
+
+def _describe_by_cause(changes: Sequence[UnintendedChange]) -> list[Finding]:
     by_cause: dict[Cause, list[UnintendedChange]] = {}
-    for change in changes.values():
+    for change in changes:
         by_cause.setdefault(change.cause, []).append(change)
     return [_describe_changes(cause, caused) for cause, caused in by_cause.items()]
 
 
-def _takes_effect(checkout: Checkout, summary: StackSummaryJson, change: UnintendedChange) -> bool:
+def _takes_effect(checkout: Checkout, stack: DeployedStack, change: UnintendedChange) -> bool:
     project = checkout.project
     service = change.setting.service
+    if service in stack.other_services:
+        return False
     if not service:
         section, _, name = change.setting.owner.partition(".")
         if not name:
@@ -69,7 +85,7 @@ def _takes_effect(checkout: Checkout, summary: StackSummaryJson, change: Uninten
         return False
     if project.only and service not in project.only and not change.cause.affects_stack:
         return False
-    return service in project.compose["services"] or not _is_kept_orphan(checkout, summary, service)
+    return service in project.compose["services"] or not _is_kept_orphan(checkout, stack.summary, service)
 
 
 def _is_used_by_selection(project: ComposeProject, section: str, name: str) -> bool:

@@ -199,6 +199,12 @@ class LastDeploy:
         """The variables whose values came from the shell or an --env-file. Managers before 0.6.0 report none."""
         return {name for entry in self._stack.recorded_objects.values() for name in entry.get("Supplied", ())}
 
+    @cached_property
+    def supplied_by_object(self) -> dict[str, Collection[str]]:
+        """The same by object, including the objects that have not been deployed since `shoal down`."""
+        entries = {**self._project.compose.variables.stored.former, **self._stack.recorded_objects}
+        return {owner: entry.get("Supplied", ()) for owner, entry in entries.items()}
+
     def list_environment(self, service: str) -> list[str]:
         """Return the variables that have a value in the service, or that came from an edit before `shoal down`."""
         owner = f"services.{service}"
