@@ -3,7 +3,8 @@
 Each service is one of these:
 
 - *enabled* by the command's files and profiles;
-- part of *another project*: it is linked to the command by no compose file and no service, and one of its files still exists;
+- part of *another project*: it is linked to the command by no compose file and no service, and one of its files still exists.
+  A service that has moved out of its files is no link;
 - *unselected*: its profile is inactive, or it has left the files.
 
 Commands leave another project alone. They cover unselected services, but never rerun one that has exited.
@@ -30,6 +31,7 @@ class ServiceFacts(NamedTuple):
     key: str
     files: frozenset[str] = frozenset()  # the compose files that supplied its settings, if they were recorded
     has_existing_file: bool = False
+    declaring_files: frozenset[str] = frozenset()  # those of `files` that still declare it
     has_exited: bool = False  # on its own, even if it was stopped afterward
     is_stopped: bool = False
     requires: frozenset[str] = frozenset()  # it cannot start while one of these is stopped
@@ -59,15 +61,20 @@ def _find_other_project(project: ProjectFacts, deployed: Sequence[ServiceFacts])
     declared = project.enabled | project.inactive
     own_files = set(project.files)
     unrelated = {service.key: service for service in deployed}
-    while linked := [each for each in unrelated.values() if each.key in declared or each.files & own_files]:
+    staying = {service.key for service in deployed if service.key in declared and not _has_moved(service)}
+    while linked := [each for each in unrelated.values() if each.key in staying or each.files & own_files]:
         for service in linked:
             own_files |= service.files
             del unrelated[service.key]
 
-    others = {key for key, service in unrelated.items() if service.has_existing_file}
+    others = {key for key, service in unrelated.items() if service.has_existing_file and key not in declared}
     if others:  # a service without a record, such as one from the dashboard, may belong to either project
         others |= {key for key, service in unrelated.items() if not service.files}
     return frozenset(others)
+
+
+def _has_moved(service: ServiceFacts) -> bool:
+    return service.has_existing_file and not service.declaring_files
 
 
 def _find_not_started(

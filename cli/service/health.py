@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from cli.api.client import DaemonClient
 from cli.api.errors import CliError
 from cli.service.progress import current_tasks
+from common.compose.names import STACK_LABEL
 from common.older_messages import infer_failed_task, infer_reason, infer_task_reason
 
 Service = dict[str, Any]
@@ -142,3 +143,13 @@ def monitor_period_override(*, default: float) -> float:
         return float(text)
     except ValueError:
         raise CliError(f"invalid SHOAL_SERVICE_MONITOR {text!r}: expected a number of seconds") from None
+
+
+def fetch_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
+    """Return the services that were stopped or have exited. A scheduled job or an idle autoscaled service is neither."""
+    stopped = set()
+    for service, health in fetch_service_health(client, label=[f"{STACK_LABEL}={stack}"]):
+        has_exited = health.has_ended and health.desired > 0 and not service["Spec"].get("Schedule")
+        if service.get("Stopped") or has_exited:
+            stopped.add(service["ID"])
+    return stopped

@@ -7,21 +7,24 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import redirect_stderr, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ProjectLoader
-from cli.escape import echo
-from cli.names.dependencies import find_dependencies, find_restart_dependents, list_dependency_keys
+from cli.escape import echo, escape_control_chars
+from cli.names.dependencies import find_dependencies, find_dependents, find_restart_dependents, list_dependency_keys
 from cli.names.services import Service, compose_service_name, is_one_off
-from cli.service.health import fetch_service_health
+from cli.service.health import fetch_service_health, fetch_stopped_service_ids
 from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
+from cli.stack.checks.finding import Finding
+from cli.stack.checks.removal import describe_removal
 from cli.stack.deployed.service_files import describe_project, describe_service_files
+from cli.stack.deployed.unread_files import UnreadDeclarations, describe_declaring_files, find_unread_declarations
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import project_service_key
 from common.compose.variables import StoredVariables
@@ -35,6 +38,7 @@ from common.service_selection import (
     describe_unselected,
     select_services,
 )
+from common.strict import advise_strict
 
 if TYPE_CHECKING:
     from common.responses.stacks import StackSummaryJson
@@ -70,10 +74,46 @@ class ServiceSelector:
     def select_to_stop(self, ids: Collection[str] | None = None) -> list[Service]:
         """Return the services to stop or remove, among those with these IDs."""
         services = [service for service in self._select_own() if ids is None or service["ID"] in ids]
+        services = self._without_strictly_kept(services)
         unselected = self.selection.unselected.intersection(map(compose_service_name, services))
         if unselected and self._loader.has_files:
             echo(describe_unselected(unselected), err=True)
         return services
+
+    def list_dependent_keys(self, names: Collection[str]) -> list[str]:
+        """`names` are compose keys or full names."""
+        named = [service for key, service in self._services.items() if key in names or service["Spec"]["Name"] in names]
+        return [*map(compose_service_name, find_dependents(named, self._services.values()))]
+
+    def check_removal(self, keys: Iterable[str]) -> list[Finding]:
+        """Return a finding if unread files declare some of the services that the command would remove."""
+        declared = self.unread_declarations.keys() & keys
+        if not declared:
+            return []
+        return describe_removal(self._stack, declared, self._describe_files(declared), is_strict=self._stored.is_strict)
+
+    def _describe_files(self, keys: Collection[str]) -> str:
+        return describe_declaring_files(self.unread_declarations, keys, self._stored_loader.find_files().directory)
+
+    @cached_property
+    def unread_declarations(self) -> UnreadDeclarations:
+        project = self._project
+        if not self._loader.has_files or not project.files or project.enabled.issuperset(self._services):
+            return {}
+        fetch_stopped = partial(fetch_stopped_service_ids, self._client, self._stack)
+        return find_unread_declarations(project, self._deployed_files, [*self._services.values()], fetch_stopped)
+
+    def _without_strictly_kept(self, services: list[Service]) -> list[Service]:
+        declared = self.unread_declarations.keys() & map(compose_service_name, services)
+        if not declared:
+            return services
+        if not self._stored.is_strict:
+            warning = f"This includes {', '.join(sorted(declared))}, {self._describe_files(declared)}."
+            advice = advise_strict(self._stack, "leave such services alone")
+            echo(escape_control_chars(f"WARNING: {warning} {advice}"), err=True)
+            return services
+        echo(describe_other_project(declared), err=True)
+        return [service for service in services if _project_key(service) not in declared]
 
     def report_orphans(self, named: Sequence[Service]) -> None:
         """Name the services that the files lack, for which Compose would fail."""

@@ -6,7 +6,6 @@ from typing import Any
 
 import click
 
-from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.api.urls import object_path
 from cli.commands.compose.containers import list_project_containers
@@ -17,7 +16,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.actions import stop_services_and_wait, wait_task_exit_codes
 from cli.names.arguments import names_argument
 from cli.names.services import Service, compose_service_name
-from cli.service.health import fetch_service_health
+from cli.service.health import fetch_stopped_service_ids
 from cli.session import CliSession
 from cli.show.prompt import confirm
 from cli.show.status_area import StatusLines
@@ -40,7 +39,7 @@ from cli.stack.load import load_and_announce_project
 from cli.stack.options import origin_yes_option, project_options_from, remove_orphans_option, service_options
 from cli.stack.pipeline import Deploy
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
-from common.compose.names import SERVICE_ID_LABEL, STACK_LABEL
+from common.compose.names import SERVICE_ID_LABEL
 
 _services_argument = names_argument("SERVICE", required=False)
 
@@ -97,7 +96,7 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
     announce_remote_project(session)
     stack = current_project_name(session)
     loader = ProjectLoader(project_options_from(session, {}))
-    removable = None if stop else _find_stopped_service_ids(session.client, stack)
+    removable = None if stop else fetch_stopped_service_ids(session.client, stack)
     if names:
         named = find_project_services(session, names, skip_undeployed=True)
         services = [service for service in named if removable is None or service["ID"] in removable]
@@ -115,16 +114,6 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
     remove_services(
         session.client, stack, services, anonymous_volumes=volumes, volume_scope=volume_scope, selected=selected
     )
-
-
-def _find_stopped_service_ids(client: DaemonClient, stack: str) -> set[str]:
-    """Return the services that were stopped or have exited. A scheduled job or an idle autoscaled service is neither."""
-    stopped = set()
-    for service, health in fetch_service_health(client, label=[f"{STACK_LABEL}={stack}"]):
-        has_exited = health.has_ended and health.desired > 0 and not service["Spec"].get("Schedule")
-        if service.get("Stopped") or has_exited:
-            stopped.add(service["ID"])
-    return stopped
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose kill -s HUP web"])

@@ -16,14 +16,17 @@ from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.prompt import is_interactive
 from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
+from cli.stack.checks.finding import Finding
 from cli.stack.confirm.announce import announce_target
-from cli.stack.confirm.target import can_ask_about_target, confirm_origin, confirm_remote_target
+from cli.stack.confirm.confirmation import Confirmation
+from cli.stack.confirm.target import can_ask_about_target, check_removal_origin, confirm_remote_target
 from cli.stack.current import create_selector, select_stack_services
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.down.image_removal import list_project_images, remove_project_images
-from cli.stack.down.teardown import remove_stack, remove_with_dependents
+from cli.stack.down.teardown import list_removed_services, remove_stack, remove_with_dependents
 from cli.stack.down.volume_scope import read_volume_scope, with_other_project
 from cli.stack.options import project_options, project_options_from, remove_orphans_option
+from common.compose.service_names import cluster_service_name
 from common.composefile.pre_start import pre_start_job_names
 from common.errors import ShoalError
 
@@ -75,9 +78,7 @@ def down(
     files = loader.find_files() if loader.has_files else None
     announce_target(session, name, files)
     scope = {} if remove_orphans else loader.directory_scope()
-    if files:
-        services = scope["services"].split(",") if scope else []
-        confirm_origin(session.client, name, files, names or services, "removes", prompt=not yes)
+    kept = _confirm_files(session, loader, names, remove_orphans=remove_orphans, yes=yes)
 
     prompt = volumes and session.client.is_remote and is_interactive() and not yes
     _confirm_removal(session, loader, name, names, yes=yes, asks_about_volumes=prompt)
@@ -95,12 +96,13 @@ def down(
                 timeout=timeout,
                 prompt=prompt,
                 enabled=selector.list_selected_keys(),
+                kept=kept,
             )
         else:
             echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
         return
 
-    others = selector.other_project
+    others = selector.other_project | kept
     images = list_project_images(session.client, options, only_unnamed=rmi == "local") if rmi else []
     try:
         remove_stack(
@@ -121,6 +123,34 @@ def down(
             raise
         _report_missing_stack(session, name, volumes=volumes)
     remove_project_images(session.client, name, images)
+
+
+def _confirm_files(
+    session: CliSession, loader: ProjectLoader, names: tuple[str, ...], *, remove_orphans: bool, yes: bool
+) -> frozenset[str]:
+    """Ask once about what the command's files do not show. Return the keys of the services to keep."""
+    if not loader.has_files:
+        return frozenset()
+    scope = {} if remove_orphans else loader.directory_scope()
+    declared = scope["services"].split(",") if scope else []
+    findings = check_removal_origin(session.client, loader.find_name(), loader.find_files(), names or declared)
+    if not remove_orphans:
+        findings += _check_unread_files(session, loader, names)
+    return Confirmation(yes=yes).confirm(findings)
+
+
+def _check_unread_files(session: CliSession, loader: ProjectLoader, names: tuple[str, ...]) -> list[Finding]:
+    selector = create_selector(session, loader)
+    keys = selector.unread_declarations.keys()
+    if not keys:
+        return []
+    if names:
+        return selector.check_removal(selector.list_dependent_keys(names))
+
+    stack = loader.find_name()
+    own = _list_project_services(session, loader, loader.find_files(), remove_orphans=False)
+    removed = list_removed_services(session.client, stack, loader.directory_scope(), own, selector.other_project)
+    return selector.check_removal(key for key in keys if cluster_service_name(stack, key) in removed)
 
 
 def _confirm_removal(

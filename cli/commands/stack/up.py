@@ -108,6 +108,7 @@ class _Deployed(NamedTuple):
     lines: StatusLines
     started_at: float
     attachment: Attachment
+    spared_services: frozenset[str]
 
 
 @click.command(
@@ -213,7 +214,8 @@ def up(session: CliSession, /, **given: Any) -> None:
 
         watcher = _create_watch_session(session, project, builds=not options.no_build) if options.watch else None
         started_at = time.time()
-        deployed = _Deployed(node, project, deploy.build_and_commit(fields), lines, started_at, attachment)
+        plan = deploy.build_and_commit(fields)
+        deployed = _Deployed(node, project, plan, lines, started_at, attachment, deploy.spared_services)
         _finish_commit(deployed, options)
 
     if options.import_project:
@@ -375,7 +377,7 @@ def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> Non
 def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOptions, logs: StackLogs | None) -> None:
     project = deployed.project
     if options.rm:
-        _remove_project(client, project)
+        _remove_project(client, deployed)
     elif options.follows_logs and (services := find_services_to_stop(client, deployed.plan, deployed.attachment)):
         stop_interrupted_services(client, services)
         if logs:
@@ -384,13 +386,14 @@ def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOpti
         echo(f"\nStack {project.name} is still running. Run `shoal down -p {project.name}` to remove it.", err=True)
 
 
-def _remove_project(client: DaemonClient, project: ComposeProject) -> None:
+def _remove_project(client: DaemonClient, deployed: _Deployed) -> None:
+    project = deployed.project
     remove_stack(
         client,
         project.name,
         scope=_removal_scope(project),
         selected=[*project.compose["services"]],
-        other_services=DeployedStack(DeployTargetNode(client), project).other_services,
+        other_services=DeployedStack(DeployTargetNode(client), project).other_services | deployed.spared_services,
     )
 
 

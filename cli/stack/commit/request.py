@@ -78,7 +78,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     if project.remove_orphans:
         origin["RemoveOrphans"] = True
     only = [*(stack.sent_project or project).only]
-    inactive = [*project.inactive]
+    inactive = [*project.inactive, *sorted(stack.spared_services)]
     return encode_deployment(prepared, files, Images=images, Only=only, Before=legacy, Inactive=inactive, **origin)
 
 

@@ -16,7 +16,6 @@ from cli.show.prompt import confirm, is_interactive
 from cli.stack.checks.finding import Finding, Severity
 from cli.stack.checks.other_origin import find_other_files
 from cli.stack.confirm.announce import describe_context
-from cli.stack.confirm.confirmation import Confirmation
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import is_own_development_stack
 from common.composefile.load import MergedComposeFiles
@@ -48,12 +47,13 @@ def confirm_remote_target(session: CliSession, action: str, compose: MergedCompo
         confirm(False, finding.text, "Nothing was changed.")
 
 
-def confirm_origin(
-    client: DaemonClient, stack: str, files: ProjectFiles, services: Iterable[str], verb: str, *, prompt: bool
-) -> None:
-    """Prompt on a terminal, or else warn, if the stack was deployed from other files. Raises SilentExit if the user declines."""
+def check_removal_origin(
+    client: DaemonClient, stack: str, files: ProjectFiles, services: Iterable[str]
+) -> list[Finding]:
+    """Return a finding if the stack was deployed from other files than those that select the `services` for removal."""
     node = DeployTargetNode(client)
     deployed = node.fetch_stack_summary(stack)
-    findings = find_other_files(deployed, stack, files, services, verb)
-    if findings and not is_own_development_stack(node, deployed, files.directory):
-        Confirmation(yes=not prompt).confirm(findings)
+    findings = find_other_files(deployed, stack, files, services, "removes")
+    if findings and is_own_development_stack(node, deployed, files.directory):
+        return []
+    return findings

@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path, PureWindowsPath
 from typing import TYPE_CHECKING, Any
 
-from cli.compose.find import ComposeProject
+from cli.compose.declared_services import DeclaredServices
+from cli.compose.find import BASE_FILE_NAMES, OVERRIDE_FILE_NAMES, ComposeProject
 from cli.stack.checkout.repository import locate_in_repository
 from common.fs.local_git import find_work_tree
 from common.service_selection import ProjectFacts, ServiceFacts
@@ -49,12 +50,26 @@ def describe_service_files(
         deployed_names = {name for key in names if origins.get(key) == origin for name in names[key]}
         bases[origin] = _locate_directory(origin, directory, deployed_names)
 
+    declared = DeclaredServices()
     services = []
     for key in names:
         base = bases.get(origins.get(key, ""), directory)
-        files = frozenset(os.path.realpath(os.path.join(base, name)) for name in names[key])
-        services.append(ServiceFacts(key, files, has_existing_file=any(map(os.path.isfile, files))))
+        files = frozenset(_locate_file(base, name) for name in names[key])
+        existing = [*filter(os.path.isfile, files)]
+        declaring = frozenset(path for path in existing if declared.may_declare(path, key))
+        services.append(ServiceFacts(key, files, has_existing_file=bool(existing), declaring_files=declaring))
     return services
+
+
+def _locate_file(directory: str, name: str) -> str:
+    """Return the file's real path. A default file that is missing may have been renamed to another default name."""
+    path = os.path.join(directory, name)
+    parent, basename = os.path.split(path)
+    candidates = [path]
+    for default_names in (BASE_FILE_NAMES, OVERRIDE_FILE_NAMES):
+        if basename in default_names:
+            candidates += [os.path.join(parent, other) for other in default_names]
+    return os.path.realpath(next(filter(os.path.isfile, candidates), path))
 
 
 def _list_compose_files(recorded: RecordedObjects, key: str) -> list[str]:
@@ -79,6 +94,6 @@ def _find_in_checkout(origin: str, directory: str, names: Collection[str]) -> st
     parts = PureWindowsPath(origin).parts[1:]  # accepts both separators
     for start in range(len(parts) + 1):
         candidate = os.path.join(root, *parts[start:])
-        if any(os.path.isfile(os.path.join(candidate, name)) for name in names):
+        if any(os.path.isfile(_locate_file(candidate, name)) for name in names):
             return candidate
     return directory

@@ -53,20 +53,41 @@ def remove_stack(
     other service that was removed earlier can.
     """
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={name}"]})
-    body: dict[str, Any] = {"Volumes": volumes, "Timeout": timeout}
+    body = {"Volumes": volumes, "Timeout": timeout, **_describe_project(scope, project_services, other_services)}
     if selected is not None:
         body["SelectedServices"] = [*selected]
     if inactive is not None:
         body["InactiveServices"] = sorted(inactive)
+    if volume_scope is not None and (project_services is not None or not listed):
+        body["DeclaredVolumes"] = volume_scope.volumes
+    _remove_within_scope(client, name, body, listed, volume_scope, prompt=prompt)
+
+
+def list_removed_services(
+    client: DaemonClient,
+    name: str,
+    scope: Mapping[str, str],
+    project_services: Sequence[str] | None,
+    other_services: Collection[str],
+) -> list[str]:
+    """Return the full names of the services that `remove_stack` would remove with these arguments."""
+    plan = _plan_removal(client, name, _describe_project(scope, project_services, other_services))
+    steps = plan["Steps"] if plan else []
+    return [step["Name"] for step in steps if step["Kind"] == "service"]
+
+
+def _describe_project(
+    scope: Mapping[str, str] | None, project_services: Sequence[str] | None, other_services: Collection[str]
+) -> dict[str, Any]:
+    """Return the fields of the request that decide which services stay."""
+    body: dict[str, Any] = {}
     if other_services:
         body["OtherServices"] = sorted(other_services)
     if project_services is not None:
         body["ProjectServices"] = [*project_services]
-    if volume_scope is not None and (project_services is not None or not listed):
-        body["DeclaredVolumes"] = volume_scope.volumes
     if scope:
         body |= {"Directory": scope["directory"], "Declared": scope["services"].split(",")}
-    _remove_within_scope(client, name, body, listed, volume_scope, prompt=prompt)
+    return body
 
 
 def remove_services(
@@ -177,11 +198,12 @@ def remove_with_dependents(
     timeout: int | None,
     prompt: bool,
     enabled: Sequence[str] | None,
+    kept: Collection[str],
 ) -> None:
-    """Remove services, their `pre_start` jobs and, first, the services that depend on them. Those keep their volumes."""
+    """Remove services, their `pre_start` jobs and, first, their dependents that are not `kept`. Dependents keep their volumes."""
     listed = client.get("/services", filters={"label": [f"{STACK_LABEL}={stack}"]})
     services = _with_pre_start_jobs(services, listed)
-    dependents = find_dependents(services, listed)
+    dependents = [each for each in find_dependents(services, listed) if compose_service_name(each) not in kept]
     remove_services(
         client,
         stack,

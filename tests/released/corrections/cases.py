@@ -30,5 +30,7 @@ CORRECTIONS = {
     "short-cut": Correction("Silent node", "stopped", "running", scenario=cut_off_site, workers=1),
     "cut-off-run": Correction("Runs without retries", "stopped", "running", scenario=cut_off_scheduled_run, workers=1),
     "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
+    "split-file": Correction("Moved services", wrong="removed", right="deployed"),
+    "renamed-file": Correction("Renamed default files", wrong="removed", right="deployed"),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }

@@ -39,3 +39,10 @@ state_of() {
     containers=$(shoal ps -q -f "label=com.docker.compose.service=$1") || return
     if [ -n "$containers" ]; then echo running; else echo stopped; fi
 }
+
+# presence_of SERVICE
+presence_of() {
+    local names
+    names=$(shoal service ls --format '{{.Name}}') || return
+    if grep -q "_$1\$" <<<"$names"; then echo deployed; else echo removed; fi
+}
