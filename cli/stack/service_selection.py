@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
-from cli.compose.find import ProjectLoader
+from cli.compose.find import ComposeProject, ProjectLoader, with_dependencies
 from cli.escape import echo, escape_control_chars
 from cli.names.dependencies import find_dependencies, find_dependents, find_restart_dependents, list_dependency_keys
 from cli.names.services import Service, compose_service_name, is_one_off
@@ -81,9 +81,20 @@ class ServiceSelector:
         return services
 
     def list_dependent_keys(self, names: Collection[str]) -> list[str]:
+        return [*map(compose_service_name, find_dependents(self._find_named(names), self._services.values()))]
+
+    def list_strictly_independent_keys(self, names: Collection[str]) -> frozenset[str]:
+        """Return the enabled services that the files no longer make dependents of the named ones, if the stack is strict."""
+        project = self._loaded_project if self._loader.has_files and self._stored.is_strict else None
+        if project is None:
+            return frozenset()
+        named = {*map(compose_service_name, self._find_named(names))}
+        services = project.compose["services"]
+        return frozenset(key for key in services if named.isdisjoint(with_dependencies(project.compose, [key])))
+
+    def _find_named(self, names: Collection[str]) -> list[Service]:
         """`names` are compose keys or full names."""
-        named = [service for key, service in self._services.items() if key in names or service["Spec"]["Name"] in names]
-        return [*map(compose_service_name, find_dependents(named, self._services.values()))]
+        return [service for key, service in self._services.items() if key in names or service["Spec"]["Name"] in names]
 
     def check_removal(self, keys: Iterable[str]) -> list[Finding]:
         """Return a finding if unread files declare some of the services that the command would remove."""
@@ -116,14 +127,24 @@ class ServiceSelector:
         return [service for service in services if _project_key(service) not in declared]
 
     def report_orphans(self, named: Sequence[Service]) -> None:
-        """Name the services that the files lack, for which Compose would fail."""
+        """Name the services that the files lack, for which Compose would fail. Raises CliError like `check_named`."""
         if not self._loader.has_files:
             return
         keys = self._services.keys() & map(compose_service_name, named)
         with suppress(CliError):
             keys -= self._loader.read_service_names()  # this usually avoids loading the project
         if keys and (orphans := keys - self._project.enabled - self._project.inactive):
+            self.check_named(orphans)
             echo(describe_unselected(orphans), err=True)
+
+    def check_named(self, names: Collection[str]) -> None:
+        """Raise CliError, as Compose does, if a strict stack's command names a running service of an unread file."""
+        declared = self.unread_declarations.keys() & map(compose_service_name, self._find_named(names))
+        if declared and self._stored.is_strict:
+            raise CliError(
+                f"the files of this command lack {', '.join(sorted(declared))}, {self._describe_files(declared)}, and stack "
+                f"{self._stack} is strict: pass that file with -f, or `-p {self._stack}` without -f"
+            )
 
     def list_selected_keys(self, *, remove_orphans: bool = False) -> list[str] | None:
         """Return the services that Compose would remove, whether or not they are deployed. None stands for all."""
@@ -179,9 +200,14 @@ class ServiceSelector:
         return ProjectFacts(self._find_last_enabled())
 
     def _load_project(self) -> ProjectFacts | None:
+        project = self._loaded_project
+        return describe_project(project) if project else None
+
+    @cached_property
+    def _loaded_project(self) -> ComposeProject | None:
         loader = self._stored_loader
         with suppress(CliError, ShoalError), redirect_stderr(io.StringIO()):  # the warnings concern a deploy
-            return describe_project(loader.for_selection().load(checks_dependencies=False))
+            return loader.for_selection().load(checks_dependencies=False)
         return None
 
     def _read_invalid_project(self) -> ProjectFacts:

@@ -100,6 +100,7 @@ def rm(session: CliSession, force: bool, stop: bool, volumes: bool, names: tuple
     if names:
         named = find_project_services(session, names, skip_undeployed=True)
         services = [service for service in named if removable is None or service["ID"] in removable]
+        create_selector(session, loader).check_named(names)
         selected = None
     else:
         selector = create_selector(session, loader)

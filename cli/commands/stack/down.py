@@ -96,7 +96,7 @@ def down(
                 timeout=timeout,
                 prompt=prompt,
                 enabled=selector.list_selected_keys(),
-                kept=kept,
+                kept=kept | selector.list_strictly_independent_keys(names),
             )
         else:
             echo(f"Nothing to remove: stack {name} has not deployed {', '.join(names)}", err=True)
@@ -145,6 +145,7 @@ def _check_unread_files(session: CliSession, loader: ProjectLoader, names: tuple
     if not keys:
         return []
     if names:
+        selector.check_named(names)
         return selector.check_removal(selector.list_dependent_keys(names))
 
     stack = loader.find_name()

@@ -102,6 +102,21 @@ def test_strict_stack_keeps_a_running_service_with_its_dependencies(
     assert started(strict_shop) == remaining
 
 
+@pytest.mark.parametrize("verb", ["stop", "kill", "rm -sf", "down"])
+def test_strict_stack_rejects_the_name_of_an_unread_files_service(strict_shop: Checkout, verb: str) -> None:
+    assert "lack web, which compose.yaml still declares" in run(strict_shop, f"compose -f sharing.yaml {verb} web", 1)
+    assert started(strict_shop) == ALL
+    run(strict_shop, f"compose -p shop {verb} web")
+    assert "web" not in started(strict_shop)
+
+
+@pytest.mark.parametrize(("web", "is_kept"), [("{image: app}", True), ("{image: app, depends_on: [cache]}", False)])
+def test_strict_down_takes_the_dependents_from_the_files(strict_shop: Checkout, web: str, is_kept: bool) -> None:
+    strict_shop.write({"compose.yaml": f"services: {{web: {web}, cache: {{image: app}}}}"})
+    run(strict_shop, "down cache")
+    assert ("web" in started(strict_shop)) == is_kept
+
+
 def test_port_clash_fails_in_a_strict_stack(strict_shop: Checkout) -> None:
     output = run(strict_shop, "up -d -f clashing.yaml", code=15)
     assert "Keeping web, which compose.yaml still declares" in output
