@@ -21,7 +21,7 @@ from cli.stack.checkout.variables import fetch_stored_variables
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.registry import CHECKS, DeployMode
 from cli.stack.commit.commit import CommitOptions, DeploymentSender
-from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice
+from cli.stack.commit.moved_tags import read_moved_tags, with_tag_choice, with_terminal_default
 from cli.stack.commit.request import with_notes
 from cli.stack.confirm.confirmation import Confirmation, list_notes, report_plan_findings
 from cli.stack.deployed.node import DeployTargetNode
@@ -167,6 +167,8 @@ class Deploy:
         self._record_directory()
         records = {"BuildInputs": images.build_inputs, "BuildFiles": images.build_files}
         body = {**self._sender.encode(images.built), **records, **fields}
+        if self.confirmation.can_ask:
+            body = with_terminal_default(body, self.confirmation.follows_moved_tags)
         if self._asks_about_tags:
             body = with_tag_choice(body, self.confirmation.follows_moved_tags)
         return with_notes(self._sender.commit(body), list_notes(self._findings))

@@ -13,6 +13,10 @@ FOLLOW_ALL: Final = "follow"
 KEEP_OFFICIAL: Final = "keep official"  # keep Docker Official Images, and follow other tags
 ASK_FOR_DATA: Final = "ask"  # keep those too, and reject the deploy instead of following another tag
 KEEP_FOR_DATA: Final = "keep"
+# The values of `Deployment.data_store_tags`, which apply to the recognized data stores that `moved_tags` would give a new image.
+FOLLOW_DATA_STORES: Final = "follow"
+KEEP_IF_STRICT: Final = "keep if strict"  # otherwise, follow the tag with a warning
+KEEP_DATA_STORES: Final = "keep"
 
 
 def pinned_image_from_distribution(distribution: Mapping[str, Any]) -> dict[str, Any]:

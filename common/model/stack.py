@@ -141,6 +141,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `no_start`: services that are not running are stored as stopped.
     - `recreate`: the services whose tasks are replaced even if nothing has changed.
     - `moved_tags`: whether services with data follow a tag that has moved (common/compose/images.py).
+    - `data_store_tags`: the same for recognized data stores. Clients before 0.8.0 do not send it.
     - `resolved_tags`: the services whose tags the daemon resolved, with the time at which a user pulled that image to it, or EPOCH.
     - `import_choice`: see common/compose/import_choice.py. Without one, the nodes are not searched.
     - `compose_projects`: what the daemon found on the nodes. `built_services` lists those whose images an import does not keep.
@@ -190,6 +191,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     other_services: list[str] = []
     always_enabled: list[str] = []
     is_edit: bool = False
+    data_store_tags: Literal["follow", "keep if strict", "keep"] = "follow"
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):

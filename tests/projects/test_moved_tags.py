@@ -101,3 +101,37 @@ def test_other_image_with_data_is_followed_unless_the_user_declines(hub: Lab, pr
     assert versions(project, "db", "web") == [2, 2]
     deploy(project, answer="y")
     assert versions(project, "db", "web") == [3, 3]
+
+
+def test_strict_stack_keeps_a_data_store_of_another_publisher(hub: Lab, project: Project) -> None:
+    image = "example/pgvector"
+    write_services(
+        project,
+        db=f"image: {image}, volumes: ['data:/data'], environment: [MODE]",
+        bound=f"image: {image}, volumes: ['/dev/shm/pgvector:/data']",
+        web=f"image: {image}",
+    )
+    for version in (1, 2):
+        publish(hub, image, version)
+        notes = deploy(project)
+    assert "shoal stack strict on" in notes
+
+    project.shoal("stack", "strict", "on")
+    publish(hub, image, 3)
+    assert "`shoal up --pull always db" in deploy(project)
+    assert project.try_shoal("plan").returncode == 0
+    assert project.compose("run", "--rm", "web", "sh", "-c", "echo $VERSION") == "2"
+    project.shoal("env", "set", "MODE=1", "--apply")
+    project.shoal("rollback")
+    assert versions(project, "db", "bound", "web") == [2, 2, 2]
+
+    project.compose("down")
+    deploy(project, "--yes")
+    deploy(project, answer="n")
+    assert versions(project, "db", "bound", "web") == [2, 2, 2]
+
+    assert "strict" not in deploy(project, answer="y")
+    assert versions(project, "db") == [3]
+    publish(hub, image, 4)
+    deploy(project, "--pull", "always")
+    assert versions(project, "db") == [4]

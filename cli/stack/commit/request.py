@@ -22,7 +22,7 @@ from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.deployed.stack import DeployedStack
 from common.compose.errors import ComposeError
-from common.compose.images import FOLLOW_ALL, KEEP_OFFICIAL
+from common.compose.images import FOLLOW_ALL, KEEP_IF_STRICT, KEEP_OFFICIAL
 from common.compose.names import Sections
 from common.composefile.contents import Contents, read_secrets_and_configs
 from common.composefile.normalize import legacy_normalized_services, normalize_project
@@ -65,6 +65,7 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
         "Directory": project.files.directory,
         "ProjectID": checkout.project_id,
         "MovedTags": FOLLOW_ALL if project.pulls_always else KEEP_OFFICIAL,
+        "DataStoreTags": KEEP_IF_STRICT,
         "Dependencies": [name for name in selected if name not in project.options.services],
         "KeepOrphans": project.keep_orphans,
         "ImportChoice": project.import_choice,

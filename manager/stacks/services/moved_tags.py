@@ -2,6 +2,7 @@
 
 A newer database may convert its files, after which no rollback works. A service with data therefore keeps a Docker Official Image
 until a pull is requested, as in Compose. Other tags are followed, because pushing one is how a CI pipeline releases.
+A recognized data store of another publisher is kept too, in a strict stack and by default on a terminal.
 
 Services without data stay on the release of a service that keeps their image, so that a migration never runs ahead of its server.
 """
@@ -15,16 +16,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from common.compose.images import ASK_FOR_DATA, FOLLOW_ALL, KEEP_FOR_DATA
+from common.compose.images import ASK_FOR_DATA, FOLLOW_ALL, KEEP_DATA_STORES, KEEP_FOR_DATA, KEEP_IF_STRICT
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import compose_service_key
 from common.errors import Conflict
 from common.model import EPOCH, PinnedImage, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.official_images import is_official_image
+from common.strict import advise_strict
 from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
+from manager.stacks.strict import is_stack_strict
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.services.kept_images import runs_data_store_image
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
 
@@ -71,7 +76,8 @@ def apply_moved_tag_policy(view: StoreView, prepared: PreparedDeployment) -> Pre
     deployment = prepared.deployment
     resolved = [*_list_resolved_tags(view, prepared)]
     moved = [MovedTag(key, tag, old, new) for key, tag, old, new in resolved if old and old.digest != new.digest]
-    kept = _find_kept_for_data(view, prepared, moved)
+    unrequested = [tag for tag in moved if _is_unrequested_upgrade(view, prepared, tag)]
+    kept = _find_kept_for_data(view, prepared, unrequested)
 
     images = {tag.key: tag.old for tag in kept}
     notes = []
@@ -87,27 +93,47 @@ def apply_moved_tag_policy(view: StoreView, prepared: PreparedDeployment) -> Pre
 
     notes += [tag.describe_kept(followers[tag.key]) for tag in kept]
     notes += [tag.describe() for tag in moved if tag.key not in images]
+    notes += _warn_about_data_stores(view, prepared, [tag for tag in unrequested if tag not in kept])
     deployment = replace(deployment, images=deployment.images | images, notes=[*deployment.notes, *notes])
     return prepared._replace(deployment=deployment)
 
 
-def _find_kept_for_data(view: StoreView, prepared: PreparedDeployment, moved: Sequence[MovedTag]) -> list[MovedTag]:
-    policy = prepared.deployment.moved_tags
-    kept = []
-    unconfirmed = []
-    for tag in moved:
-        spec = prepared.services[tag.key]
-        pulled_at = prepared.deployment.resolved_tags[tag.key]
-        if not has_service_data(view, spec) or _is_pull_requested(view, prepared, spec, pulled_at):
-            continue
-        if is_official_image(tag.reference) or policy == KEEP_FOR_DATA:
-            kept.append(tag)
-        elif policy == ASK_FOR_DATA:
-            unconfirmed.append(tag)
+def _is_unrequested_upgrade(view: StoreView, prepared: PreparedDeployment, tag: MovedTag) -> bool:
+    """Return whether following the tag would give data another image without a requested pull."""
+    spec = prepared.services[tag.key]
+    pulled_at = prepared.deployment.resolved_tags[tag.key]
+    return has_service_data(view, spec) and not _is_pull_requested(view, prepared, spec, pulled_at)
 
-    if unconfirmed:
-        raise UnconfirmedTags(unconfirmed)
-    return kept
+
+def _find_kept_for_data(view: StoreView, prepared: PreparedDeployment, tags: Sequence[MovedTag]) -> list[MovedTag]:
+    policy = prepared.deployment.moved_tags
+    unofficial = [tag for tag in tags if not is_official_image(tag.reference)]
+    if unofficial and policy == ASK_FOR_DATA:
+        raise UnconfirmedTags(unofficial)
+    if policy == KEEP_FOR_DATA:
+        return [*tags]
+    return [tag for tag in tags if _keeps_image(view, prepared, prepared.services[tag.key], tag.reference)]
+
+
+def _keeps_image(view: StoreView, prepared: PreparedDeployment, spec: ServiceSpec, reference: ImageReference) -> bool:
+    """Return whether a service with data keeps its image without a question."""
+    if is_official_image(reference):
+        return True
+    if not runs_data_store_image(spec):
+        return False
+    policy = prepared.deployment.data_store_tags
+    return policy == KEEP_DATA_STORES or (policy == KEEP_IF_STRICT and is_stack_strict(view, prepared.name))
+
+
+def _warn_about_data_stores(view: StoreView, prepared: PreparedDeployment, followed: Sequence[MovedTag]) -> list[str]:
+    if prepared.deployment.data_store_tags != KEEP_IF_STRICT or find_group_of_stack(view, prepared.name):
+        return []
+    advice = advise_strict(prepared.name, "keep its digest")
+    return [
+        f"WARNING: service {tag.key} is a data store. Its new image may convert its data, which a rollback does not undo. {advice}"
+        for tag in followed
+        if runs_data_store_image(prepared.services[tag.key])
+    ]
 
 
 def _find_unselected_keepers(
@@ -116,13 +142,15 @@ def _find_unselected_keepers(
     """Yield the services outside a partial deploy that would keep their image in a whole one."""
     if not prepared.deployment.only:
         return
-    official = {each.reference: each for each in resolved if is_official_image(each.reference)}
+    tags = {each.reference: each for each in resolved}
     for service in view.find(Service, "stack", prepared.name):
         spec = service.spec
         key = compose_service_key(spec.name, spec.labels)
         if key in prepared.services or ONE_OFF_LABEL in spec.labels or not has_service_data(view, spec):
             continue
-        for tag in official.values():
+        for tag in tags.values():
+            if not _keeps_image(view, prepared, spec, tag.reference):
+                continue
             old = _find_previous_pin(view, spec, service, tag.reference, tag.new)
             pulled_at = prepared.deployment.resolved_tags[tag.key]
             if old and old.digest != tag.new.digest and not _is_pull_requested(view, prepared, spec, pulled_at):

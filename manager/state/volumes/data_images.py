@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from common.model import Node, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import writable_host_paths
-from common.specs.official_images import pinned_official_image
 from common.specs.project_mounts import is_unpinned_project_file
 from common.text.image_reference import parse_reference
+from manager.state.services.kept_images import find_image_to_record
 from manager.state.volumes.slot_pins import find_path_pins
 from manager.state.volumes.volumes import find_volume_placement, services_pinned_to_volume, volumes_for_mount_source
 from manager.store.base import StoreView
@@ -23,10 +23,10 @@ def has_service_data(view: StoreView, spec: ServiceSpec) -> bool:
 
 
 def find_writer_images(view: StoreView, volume: str) -> list[str]:
-    """Return the pinned Docker Official Images of the services that write to the volume."""
+    """Return the pinned official images and data stores that write to the volume."""
     writers = (service for service, mount in services_pinned_to_volume(view, volume) if not mount.read_only)
     lasting = (service for service in writers if ONE_OFF_LABEL not in service.spec.labels)
-    return sorted({pinned_official_image(service.spec.task_template) for service in lasting} - {""})
+    return sorted({find_image_to_record(service.spec, service.spec.task_template) for service in lasting} - {""})
 
 
 def find_previous_images(view: StoreView, spec: ServiceSpec, existing: Service | None) -> Iterator[str]:

@@ -38,9 +38,9 @@ from common.specs.bind_mounts import (
     reported_host_paths,
     writable_host_paths,
 )
-from common.specs.official_images import pinned_official_image
 from common.volume_inheritance import can_inherit, inheritable_versions
 from manager.state.lookup import node_name
+from manager.state.services.kept_images import find_image_to_record
 from manager.state.tasks.specs import host_mode_ports, is_replaced_version, task_spec
 from manager.state.volumes.slot_volumes import find_slot_placements, find_volume_heir
 from manager.store.base import StoreView
@@ -351,7 +351,7 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     has_served = pin.has_ports or task.status.up_since is not None  # until then, the port may be taken on this node
     has_ports = has_served and bool(node_local_ports(service.spec))
     paths = written_local_paths(view, template)
-    image = pinned_official_image(template) if paths else ""
+    image = find_image_to_record(service.spec, template) if paths else ""
     neighbors = (other for other in find_imported_path_pins(view, service, template) if other.node_id == pin.node_id)
     shared = {path for other in neighbors for path in other.imported_paths}.intersection(mounted_host_paths(template))
     imported = sorted({*pin.imported_paths, *shared})

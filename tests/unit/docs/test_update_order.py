@@ -1,10 +1,10 @@
-"""Checks that the manual prints the lists that decide the update order."""
+"""Checks that the manual prints the lists that decide the update order, and which images are kept."""
 
 from pathlib import Path
 
 import pytest
 
-from manager.state.services import software
+from manager.state.services import kept_images, software
 
 PAGE = Path(__file__).parents[3] / "docs/reference/updates.md"
 LISTS = {
@@ -20,3 +20,8 @@ LISTS = {
 def test_manual_prints_the_whole_list(name: str) -> None:
     entries = ", ".join(f"`{entry}`" for entry in sorted(LISTS[name]))
     assert f"| {name} | {entries} |" in PAGE.read_text().splitlines()
+
+
+def test_manual_prints_the_other_data_stores() -> None:
+    entries = ", ".join(f"`{entry}`" for entry in sorted(kept_images.OTHER_DATA_STORE_IMAGES))
+    assert entries in PAGE.with_name("stack-images.md").read_text()

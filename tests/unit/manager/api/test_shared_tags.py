@@ -58,3 +58,33 @@ async def test_one_off_stays_on_the_kept_release_until_a_pull(manager: Api, poli
     await deploy(manager, "kong", "1")
     releases = await deploy(manager, "kong", "2", action="/run", Only=["migrate"], MovedTags=policy)
     assert [value for name, value in releases.items() if "-run-" in name] == [release]
+
+
+SCRIPT = {"DataStoreTags": "keep if strict"}
+
+
+@pytest.mark.parametrize(
+    ("image", "fields", "release"),
+    [
+        ("pgvector/pgvector:pg17", SCRIPT, "1"),
+        ("timescale/timescaledb-ha", SCRIPT, "1"),
+        ("bitnami/postgresql", SCRIPT, "1"),
+        ("mcr.microsoft.com/mssql/server:2022-latest", SCRIPT, "1"),
+        ("vendor/server", SCRIPT, "2"),
+        ("pgvector/pgvector", {**SCRIPT, "MovedTags": "follow"}, "2"),
+        ("pgvector/pgvector", {**SCRIPT, "Only": ["migrate"], "Dependencies": ["migrate"]}, "1"),
+        ("pgvector/pgvector", {"DataStoreTags": "follow"}, "2"),
+    ],
+)
+async def test_strict_stack_keeps_a_data_store_of_any_publisher(
+    manager: Api, image: str, fields: dict[str, Any], release: str
+) -> None:
+    await manager.call("POST", f"{STACKS}/shop/strict")
+    await deploy(manager, image, "1")
+    assert await deploy(manager, image, "2", **fields) == {"app": release, "migrate": release}
+
+
+@pytest.mark.parametrize(("policy", "release"), [("keep if strict", "2"), ("keep", "1")])
+async def test_without_strict_only_a_terminal_keeps_a_data_store(manager: Api, policy: str, release: str) -> None:
+    await deploy(manager, "pgvector/pgvector", "1")
+    assert await deploy(manager, "pgvector/pgvector", "2", DataStoreTags=policy) == {"app": release, "migrate": release}

@@ -1,0 +1,36 @@
+"""Recognizes the images that a service with data can keep when their tag moves (manager/stacks/services/moved_tags.py).
+
+docs/reference/stack-images.md prints the list.
+"""
+
+from __future__ import annotations
+
+from common.model import ContainerSpec, ServiceSpec, TaskSpec
+from common.specs.official_images import pinned_official_image
+from manager.state.services.software import is_data_store
+
+# These are not among DATA_STORE_IMAGES, which would also change the update order and the refusals of stacks that are not strict.
+OTHER_DATA_STORE_IMAGES = {
+    "arangodb", "chroma", "citus", "clickhouse-server", "cp-kafka", "ferretdb", "garage", "mariadb-galera", "milvus",
+    "mongodb-community-server", "mongodb-sharded", "mssql/server", "mysql-server", "neo4j", "paradedb", "percona-server",
+    "percona-server-mongodb", "pgautoupgrade", "pgvecto-rs", "pgvector", "postgresql-repmgr", "questdb", "redis-cluster",
+    "redis-stack-server", "scylla", "seaweedfs", "surrealdb", "timescaledb", "timescaledb-ha", "valkey-cluster", "vchord-postgres",
+    "victoria-metrics", "weaviate", "yugabyte",
+}  # fmt: skip
+
+
+def runs_data_store_image(spec: ServiceSpec) -> bool:
+    """Return whether the service is a recognized data store, whoever publishes its image."""
+    container = spec.task_template.container_spec or ContainerSpec()
+    namespace, _, tagged_name = container.image.partition("@")[0].rpartition("/")
+    name = tagged_name.partition(":")[0]
+    publisher = namespace.rpartition("/")[2]
+    return is_data_store(spec) or not OTHER_DATA_STORE_IMAGES.isdisjoint((name, f"{publisher}/{name}"))
+
+
+def find_image_to_record(spec: ServiceSpec, template: TaskSpec) -> str:
+    """Return the image of one of the service's versions if it has a digest that the data's next service may keep, or else ""."""
+    image = template.container_spec.image if template.container_spec else ""
+    if "@" in image and runs_data_store_image(spec):
+        return image
+    return pinned_official_image(template)
