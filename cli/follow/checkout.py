@@ -19,6 +19,7 @@ from cli.stack.build.prepare import plan_images
 from cli.stack.checkout.variables import require_stored_variables, warn_about_env_files
 from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
 from cli.stack.commit.plan_masking import mask_plan_values
+from cli.stack.confirm.confirmation import DeployStopped
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
 from common.compose.variables import SELECTION_VARIABLES, StoredVariables, split_variable_key
@@ -39,6 +40,9 @@ def deploy_checkout(client: DaemonClient, job: CheckoutJob, out: TextIO) -> None
                 events.send({"ProjectName": find_followed_name(job)})
             else:
                 _deploy(client, job, events)
+    except DeployStopped as stop:
+        advice = f"Nothing was changed. If this is intended, run `shoal stack sync --yes {job['stack']}`."
+        events.send_error("\n".join([*stop.reasons, advice]), is_blocked=True)
     except CliError as error:
         events.send_error(error.message)
 
@@ -52,7 +56,8 @@ def _deploy(client: DaemonClient, job: CheckoutJob, events: EventWriter) -> None
     node = DeployTargetNode(client)
     root = Path.cwd()
     project = load_followed_project(job, stored, node)
-    project = project._replace(is_followed=True)
+    is_confirmed = job.get("confirmed_commit") == job["source"]["Commit"]
+    project = project._replace(is_followed=True, is_confirmed=is_confirmed)
     print(f"Stack {project.name} from {', '.join(project.files.names)}")
     warn_about_env_files(project)
     with reporting_compose_errors(file=project.compose):

@@ -33,8 +33,11 @@ class EventWriter(io.StringIO):
             self.send({"Log": masked[start : start + _MAX_TEXT_LENGTH]})
         return len(text)
 
-    def send_error(self, message: str) -> None:
-        self.send({"Error": mask_credentials(self._mask(message))[:_MAX_TEXT_LENGTH]})
+    def send_error(self, message: str, *, is_blocked: bool = False) -> None:
+        event: dict[str, Any] = {"Error": mask_credentials(self._mask(message))[:_MAX_TEXT_LENGTH]}
+        if is_blocked:
+            event["IsBlocked"] = True
+        self.send(event)
 
     def send(self, event: dict[str, Any]) -> None:
         self._out.write(json.dumps(event) + "\n")

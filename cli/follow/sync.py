@@ -10,6 +10,7 @@ from cli.api.errors import CliError
 from cli.api.urls import stack_api_path
 from cli.escape import echo, escape_controls_keep_newlines
 from cli.show.revision_source import describe_source
+from common.text.commits import format_commit
 
 if TYPE_CHECKING:
     from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, SyncRequestedJson
@@ -30,15 +31,31 @@ def describe_build_outcome(build: BuildJson) -> str:
     return "deployed" if outcome == "succeeded" else outcome
 
 
-def request_poll(client: DaemonClient, stack: str, *, force: bool, approve: bool = False) -> BuildJson | None:
+def request_poll(
+    client: DaemonClient, stack: str, *, force: bool, approve: bool = False, yes: bool = False
+) -> BuildJson | None:
     """Return the build of the latest commit, or None if an earlier release deployed that commit. Raises CliError."""
-    requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), force=force, approve=approve)
+    requested: SyncRequestedJson = client.post(stack_api_path(stack, "sync"), force=force, approve=approve, yes=yes)
+    if yes:
+        _report_confirmation(stack, requested.get("ConfirmedCommit"))
+
     request = requested["Request"]
     while (state := _fetch_state(client, stack))["SyncsServed"] < request:
         client.clock.sleep(_POLL_INTERVAL)
     if state["PollError"]:
         raise CliError(state["PollError"])
     return state["Builds"][-1] if state["Builds"] else None
+
+
+def _report_confirmation(stack: str, commit: str | None) -> None:
+    if commit is None:
+        raise CliError(
+            "the manager runs an older release that does not support `stack sync --yes`, and syncs without it: upgrade it first"
+        )
+    if commit:
+        echo(f"Letting blocked commit {format_commit(commit)} through", err=True)
+    else:
+        echo(f"WARNING: stack {stack} has no blocked commit, so --yes has no effect", err=True)
 
 
 def wait_for_build(client: DaemonClient, stack: str, number: int) -> BuildJson:

@@ -72,7 +72,9 @@ STACK_ALIASES = "stack aliases"  # an older node would drop `ServiceEndpoint.sta
 IMAGE_WAITS = "image waits"  # an older manager would not ask its nodes to pull an image for a drain
 DEPLOY_ANNOUNCEMENTS = "deploy announcements"  # an older leader would send nothing for the topic `deployed`
 OFFERED_PROMISES = "offered promises"  # an older primary fences its tasks while the only manager reboots
-STRICT_STACKS = "strict stacks"  # an older manager would drop `StackVariables.is_strict`
+STRICT_STACKS = (
+    "strict stacks"  # an older manager would drop `StackVariables.is_strict` and `StackBuild.confirmed_commit`
+)
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,

@@ -279,6 +279,8 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     - `variables_version`: the version of the stack's stored variables when that attempt started.
     - `revision`: the revision that holds the deployed commit.
     - `author`: the name of the commit's author. Versions before 0.7.0 do not record it.
+    - `blocked_commit`: the commit that a check has stopped, if that is the `error`.
+    - `confirmed_commit`: the blocked commit that `stack sync --yes` lets through. An attempt may fetch a later one instead.
     - `log`, `log_size`: see manager/stacks/gitops/build_log.py.
     """
 
@@ -298,6 +300,8 @@ class StackBuild(Spec, frozen=True, kw_only=True):
     log: bytes = b""
     log_size: int = 0
     author: str = ""
+    blocked_commit: str = ""
+    confirmed_commit: str = ""
 
 
 class StackSpec(Spec, frozen=True, kw_only=True):

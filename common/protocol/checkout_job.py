@@ -25,3 +25,4 @@ class CheckoutJob(TypedDict):
     finds_files: NotRequired[bool]  # report its compose files instead
     finds_variables: NotRequired[bool]  # and its variables
     compose_files: NotRequired[str]  # replaces the stored COMPOSE_FILE in that report
+    confirmed_commit: NotRequired[str]  # no check stops this commit

@@ -42,6 +42,7 @@ class DeployCommitRequest(Spec, frozen=True, kw_only=True):
     finds_files: bool = False
     finds_variables: bool = False
     compose_files: str = ""
+    confirmed_commit: str = ""  # see StackBuild
 
 
 class ProjectVariable(Spec, frozen=True, kw_only=True):
@@ -68,3 +69,4 @@ class BuildEvent(Spec, frozen=True, kw_only=True):
     missing_env_file: str = ""
     error: str = ""
     error_field: str = ""  # the setting that caused `error`
+    is_blocked: bool = False  # `error` is that of a check which `stack sync --yes` overrides

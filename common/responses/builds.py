@@ -41,6 +41,7 @@ class SyncRequestedJson(TypedDict):
     """Describes the response of POST /cluster/stacks/{name}/sync."""
 
     Request: int
+    ConfirmedCommit: NotRequired[str]  # with `yes`, since 0.8.0; "" if no commit is blocked
 
 
 class ImageBuildJson(TypedDict):

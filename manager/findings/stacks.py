@@ -10,7 +10,7 @@ from common.protocol.checkup import WARNING
 from common.text.commits import format_commit
 from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import describe_last_git_poll
-from manager.stacks.gitops.builds import find_failing_build
+from manager.stacks.gitops.builds import find_blocked_commit, find_failing_build
 from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.state.access.commit_inputs import find_restricting_user
 from manager.state.stacks.progress import describe_revision
@@ -41,6 +41,9 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
 
 def _describe_sync_remedy(view: StoreView, stack: Stack) -> str:
     name = stack.spec.name
+    if find_blocked_commit(stack):
+        return f"correct the cause, or let the commit through with `shoal stack sync --yes {name}`"
+
     remedy = f"push a fix, or retry with `shoal stack sync {name}`; `shoal stack history --log {name}` shows the log"
     if user := find_restricting_user(view, stack):
         approval = f"an admin reviews the changes of user {user}, and runs `shoal stack sync --approve {name}`"

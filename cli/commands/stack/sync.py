@@ -22,9 +22,10 @@ from cli.stack.watch.status import warn_about_unreachable_services
 @click.option("--approve", is_flag=True, help="Accept the changes of deploy users, so that commits have the admin role")
 @click.option("-d", "--detach", is_flag=True, help="Return once the build is queued")
 @click.option("--force", is_flag=True, help="Deploy the latest commit even if it was deployed before")
+@click.option("-y", "--yes", is_flag=True, help="Deploy the commit that a check has blocked")
 @stack_argument()
 @click.pass_obj
-def sync(session: CliSession, approve: bool, detach: bool, force: bool, name: str) -> None:
+def sync(session: CliSession, approve: bool, detach: bool, force: bool, yes: bool, name: str) -> None:
     """Shows the log of the latest commit's build, and waits for the services like `shoal up --wait`.
 
     Retries a commit that failed to build, and deploys a commit again if the stored variables have changed. Ctrl-C leaves the build
@@ -32,7 +33,7 @@ def sync(session: CliSession, approve: bool, detach: bool, force: bool, name: st
     """
     announce_remote_target(session, "Stack", name)
     client = session.client
-    build = request_poll(client, name, force=force, approve=approve)
+    build = request_poll(client, name, force=force, approve=approve, yes=yes)
     if build is None:
         echo(f"Stack {name} has no new commit")
     elif build["Status"] == "deployed" and build.get("Outcome") == "failed" and not detach:

@@ -18,6 +18,14 @@ _TAG_RISK = "A new image may convert the service's data, which a rollback does n
 _ACCEPT_ADVICE = "Nothing was changed. If this is intended, run `shoal up --yes` with the same options."
 
 
+class DeployStopped(CliError):
+    """A check has stopped a script that did not pass --yes."""
+
+    def __init__(self, reasons: Sequence[str]) -> None:
+        super().__init__("\n".join([*reasons, _ACCEPT_ADVICE]))
+        self.reasons = reasons
+
+
 class Confirmation:
     """Remembers what was shown, so that a check that runs again reports only what is new. With `yes`, it only warns."""
 
@@ -73,7 +81,7 @@ class Confirmation:
         """Print the warnings without asking. Raises CliError if the command has to stop."""
         texts = [*map(_format_warning, self._take_new(_select(findings, *_WARNINGS)))]
         if self._stops_script(findings):
-            raise CliError("\n".join([*texts, _ACCEPT_ADVICE]))
+            raise DeployStopped(texts)
         for text in texts:
             _warn(text)
         if errors := _select(findings, Severity.ERROR):

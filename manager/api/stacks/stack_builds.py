@@ -13,7 +13,7 @@ from common.auth import caller
 from common.container_output import omit_container_output
 from common.errors import Forbidden, NotFound
 from common.model import Stack
-from common.model.feature_gates import STACK_BUILDS
+from common.model.feature_gates import STACK_BUILDS, STRICT_STACKS
 from common.model.stack import StackBuild
 from common.reasons import ErrorCode
 from common.responses.builds import BuildJson, BuildListJson, BuildLogJson, SyncRequestedJson
@@ -21,6 +21,7 @@ from common.responses.stacks import SourceJson
 from manager.api.base import Endpoints
 from manager.api.stacks.stacks import PATH
 from manager.stacks.gitops.build_log import BuildLog
+from manager.stacks.gitops.builds import confirm_commit, find_blocked_commit
 from manager.stacks.gitops.gitops import has_corrected_inputs, require_followed_stack
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.revisions import find_stack
@@ -42,16 +43,17 @@ class StackBuildsApi(Endpoints):
         """Have the leader poll now. It has done so when the list's `SyncsServed` reaches the returned `Request`.
 
         With `force` or corrected inputs, a commit that is already deployed is deployed again. With `approve`, an admin accepts
-        the changes that deploy users have made so far.
+        the changes that deploy users have made so far. With `yes`, the commit that is blocked now is built again, and no check stops it.
         """
         name = request.match_info["name"]
         check_stack_access(name, caller.current_caller())
         force = http.query_bool(request, "force")
         approve = http.query_bool(request, "approve")
+        yes = http.query_bool(request, "yes")
         if approve and caller.current_caller().role != caller.ADMIN:
             raise Forbidden(f"only an admin can approve the changes to stack {name}", ("stack", name))
 
-        def build(view: StoreView) -> tuple[Sequence[Change], int]:
+        def build(view: StoreView) -> tuple[Sequence[Change], SyncRequestedJson]:
             check_managers_support(view, STACK_BUILDS, "`stack sync`")
             stack = require_followed_stack(view, name)
             if force or has_corrected_inputs(view, stack):
@@ -61,10 +63,12 @@ class StackBuildsApi(Endpoints):
             if approve:
                 stack = replace(stack, unapproved_user="")
                 variables = approve_variables(view, stack)
-            return [PutObject(stack), *variables], stack.sync_requests
+            response: SyncRequestedJson = {"Request": stack.sync_requests}
+            if yes:
+                stack, response["ConfirmedCommit"] = _confirm_blocked_commit(view, stack)
+            return [PutObject(stack), *variables], response
 
-        response: SyncRequestedJson = {"Request": await self._context.transact(build)}
-        return http.json_response(response)
+        return http.json_response(await self._context.transact(build))
 
     async def list_builds(self, request: web.Request) -> web.Response:
         """Return the retained builds, oldest first, and the state of the polling."""
@@ -97,6 +101,15 @@ class StackBuildsApi(Endpoints):
         if stack is None:
             raise NotFound(f"nothing found in stack: {name}", ("stack", name), code=ErrorCode.NO_SUCH_STACK)
         return stack
+
+
+def _confirm_blocked_commit(view: StoreView, stack: Stack) -> tuple[Stack, str]:
+    """Return the changed stack and the commit, or "" if none is blocked. Raises Conflict."""
+    check_managers_support(view, STRICT_STACKS, "`stack sync --yes`")
+    commit = find_blocked_commit(stack)
+    if not commit:
+        return stack, ""
+    return confirm_commit(stack, commit, view.now), commit
 
 
 def _build_json(stack: Stack, build: StackBuild) -> BuildJson:

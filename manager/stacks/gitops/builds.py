@@ -34,9 +34,31 @@ def queue_commit(stack: Stack, commit: str, now: datetime, *, retry: bool) -> St
     """Queue a build for the branch's latest commit, unless it has one. With `retry`, a failed one does not count."""
     if not _needs_build(stack, commit, retry=retry):
         return stack
+    latest = stack.latest_build
+    is_confirmed = latest is not None and latest.status == FAILED and latest.confirmed_commit == commit
     stack = cancel_build(stack, f"commit {format_commit(commit)} replaced it", now)
-    number = stack.latest_build.number + 1 if stack.latest_build else 1
-    build = StackBuild(number=number, source=RevisionSource(commit=commit), queued_at=now)
+    return _add_build(stack, commit, now, is_confirmed=is_confirmed)
+
+
+def find_blocked_commit(stack: Stack) -> str:
+    """Return the latest commit if a check has stopped it, or else ""."""
+    build = find_failing_build(stack)
+    return build.blocked_commit if build and build.blocked_commit == build.source.commit else ""
+
+
+def confirm_commit(stack: Stack, commit: str, now: datetime) -> Stack:
+    """Queue a build in which no check stops this commit. It replaces a running retry, which would be stopped again."""
+    stack = cancel_build(stack, "`shoal stack sync --yes` replaced it", now)
+    return _add_build(stack, commit, now, is_confirmed=True)
+
+
+def _add_build(stack: Stack, commit: str, now: datetime, *, is_confirmed: bool) -> Stack:
+    build = StackBuild(
+        number=stack.latest_build.number + 1 if stack.latest_build else 1,
+        source=RevisionSource(commit=commit),
+        queued_at=now,
+        confirmed_commit=commit if is_confirmed else "",
+    )
     return replace(stack, builds=[*stack.builds, build][-MAX_BUILDS:])
 
 
@@ -81,24 +103,26 @@ def start_attempt(stack: Stack, attempt: str, now: datetime, variables_version: 
     return with_build(stack, replace(started, started_at=now, finished_at=None, retry_at=None))
 
 
-def finish_attempt(stack: Stack, attempt: str, error: str, now: datetime, variables_version: int) -> Stack:
+def finish_attempt(
+    stack: Stack, attempt: str, error: str, now: datetime, variables_version: int, *, is_blocked: bool = False
+) -> Stack:
     """Record the end of an attempt as a failure, unless it has deployed, was canceled or had outdated variables."""
     build = find_attempt(stack, attempt)
     if build is None or build.status != BUILDING:
         return stack
     if build.variables_version != variables_version:
         return with_build(stack, replace(build, status=QUEUED, finished_at=None))
-    return _fail_build(stack, build, error, now)
+    return _fail_build(stack, build, error, now, is_blocked=is_blocked)
 
 
-def _fail_build(stack: Stack, build: StackBuild, error: str, now: datetime) -> Stack:
+def _fail_build(stack: Stack, build: StackBuild, error: str, now: datetime, *, is_blocked: bool = False) -> Stack:
     assert stack.follow is not None
     retry_at = None
     if build.image_attempts < MAX_IMAGE_ATTEMPTS:
         base = min(stack.follow.every / SECOND, BASE_RETRY_DELAY)
         retry_at = now + timedelta(seconds=backoff_delay(build.attempts, base, MAX_RETRY_DELAY))
     failed = replace(build, status=FAILED, error=error[:MAX_ERROR_LENGTH], finished_at=now, retry_at=retry_at)
-    return with_build(stack, failed)
+    return with_build(stack, replace(failed, blocked_commit=build.source.commit if is_blocked else ""))
 
 
 def find_failing_build(stack: Stack) -> StackBuild | None:

@@ -221,11 +221,13 @@ def create_poll_request(view: StoreView, stack: Stack, vault: Vault) -> PollRepo
 
 def create_deploy_request(view: StoreView, stack: Stack, attempt: str, vault: Vault) -> DeployCommitRequest:
     repository = create_poll_request(view, stack, vault)
+    build = find_attempt(stack, attempt)
     return DeployCommitRequest(
         repository=repository,
         attempt=attempt,
         caller=find_build_caller(view, stack),
         credentials=pull_credentials.unseal_stack_credentials(vault, stack),
+        confirmed_commit=build.confirmed_commit if build else "",
     )
 
 

@@ -39,7 +39,7 @@ class ReferenceSteps:
         require(f"STORED=url-new{value}" in environment, "rotation-reaches-references", environment)
 
     def do_follow_shell_value(self, value: str) -> None:
-        """Deploy a new stack with a password from the shell. Its first followed commit must fail."""
+        """Deploy a new stack with a password from the shell. Its first followed commit must fail until it is confirmed."""
         user = self._user
         user.do_heal()
         user.do_down()
@@ -56,6 +56,8 @@ class ReferenceSteps:
         is_used = f"WEB_KEY={value}" in before["TaskTemplate"]["ContainerSpec"]["Env"]  # unless web.env is imported
         if is_used:
             require(is_kept and "SHELL_KEY" in result.output, "first-commit-keeps-shell-value", result.output)
+            result = user.shoal("stack", "sync", "--yes")
+            require(before != user.deployed()["web"]["Spec"], "confirmed-commit-is-deployed", result.output)
 
         file.unlink()
         user.do_down()

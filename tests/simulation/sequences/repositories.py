@@ -73,7 +73,8 @@ class VirtualRepositories:
         return stack
 
     def _finish(self, attempt: _Attempt) -> None:
-        error = self._deploy(attempt)
+        events = self._deploy(attempt)
+        error = "".join(event.get("Error", "") for event in events)
         stack = self._world.view.get(Stack, attempt.stack.id)
         is_newest = stack and stack.latest_build.number == attempt.stack.latest_build.number
         require(error or (is_newest and attempt.term == self.term), "newest-commit-wins", attempt.stack.latest_build)
@@ -83,10 +84,12 @@ class VirtualRepositories:
             log.append(error)
             stack = with_build(stack, replace(log.store_in(build), finished_at=self._world.now))
             version = read_variables_version(self._world.view, stack)
-            self._world.commit(PutObject(finish_attempt(stack, attempt.id, error, self._world.now, version)))
+            is_blocked = any(event.get("IsBlocked") for event in events)
+            finished = finish_attempt(stack, attempt.id, error, self._world.now, version, is_blocked=is_blocked)
+            self._world.commit(PutObject(finished))
 
-    def _deploy(self, attempt: _Attempt) -> str:
-        """Deploy a fresh checkout, and return the error."""
+    def _deploy(self, attempt: _Attempt) -> list[dict]:
+        """Deploy a fresh checkout, and return its events."""
         commit = attempt.stack.latest_build.source.commit
         follow = attempt.stack.follow
         job = {
@@ -94,6 +97,7 @@ class VirtualRepositories:
             "path": follow.path,
             "explicit_path": follow.explicit_path,
             "credentials": {},
+            "confirmed_commit": attempt.stack.latest_build.confirmed_commit,
         }
         events = io.StringIO()
         with TemporaryDirectory(dir="/dev/shm") as checkout, chdir(checkout):
@@ -101,4 +105,4 @@ class VirtualRepositories:
                 Path(name).parent.mkdir(exist_ok=True)
                 Path(name).write_text(text)
             deploy_checkout(self._client, {**job, "attempt": attempt.id, "source": {"Commit": commit}}, events)
-        return "".join(json.loads(line).get("Error", "") for line in events.getvalue().splitlines())
+        return [json.loads(line) for line in events.getvalue().splitlines()]

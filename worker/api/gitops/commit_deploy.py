@@ -113,6 +113,7 @@ class CommitDeploy:
             finds_files=self.request.finds_files,
             finds_variables=self.request.finds_variables,
             compose_files=self.request.compose_files,
+            confirmed_commit=self.request.confirmed_commit,
             attempt=self.request.attempt,
             source=msgspec.to_builtins(checkout.source),
             credentials=parse_base64_json_header(self.request.credentials, dict[str, dict[str, str]]),

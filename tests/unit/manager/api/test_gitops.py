@@ -47,6 +47,7 @@ class FakeRepository:
         self.web: dict[str, Any] = {"image": "web:1"}
         self.error: Exception | None = None
         self.build_error = ""
+        self.is_blocked = False
         self.log = "hush output\n"
         self.requests: list[PollRepositoryRequest] = []
         self.builds: list[DeployCommitRequest] = []
@@ -68,6 +69,9 @@ class FakeRepository:
         await self.responsive.wait()
         if self.build_error:
             report(BuildEvent(error=self.build_error))
+            return
+        if self.is_blocked and request.confirmed_commit != self.commit:
+            report(BuildEvent(error="this would do harm", is_blocked=True))
             return
         _, response = await self._api.call("POST", PATH, body, forwarded_headers(request.caller))
         report(BuildEvent(error=response.get("message", "")))
@@ -441,6 +445,44 @@ async def test_deploy_users_change_restricts_commits_until_an_admin_approves(
     await manager.call("POST", f"{PATH}/sync?approve=1")
     await leader.poll(60)
     assert leader.image == "web:3"
+
+
+async def test_confirmed_commit_keeps_its_role_and_survives_a_leader_change(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    repository.is_blocked = True
+    await enable_sync(manager)
+    await post_as_alice(manager, *USER_CHANGES["set"])
+    await leader.poll()
+    (finding,) = stack_findings(manager.store.view(), leader.stack)
+    assert "`shoal stack sync --yes shop`" in finding.remedy
+
+    assert (await manager.post(f"{PATH}/sync?yes=1", None))["ConfirmedCommit"] == repository.commit
+    interrupted = replace(leader.stack.latest_build, status="building", attempt="of the former leader", attempts=1)
+    await manager.store.commit([PutObject(with_build(leader.stack, interrupted))])
+    await GitOpsHarness(manager, repository).poll()
+    assert leader.image == "web:1"
+    assert repository.builds[-1].caller.role == DEPLOY
+    assert (await manager.get(PATH))["CommitRole"]["Role"] == DEPLOY
+
+
+async def test_strict_setting_neither_restricts_commits_nor_ends_with_an_approval(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    for path in ("/strict", "/strict?enabled=false"):
+        await post_as_alice(manager, path)
+    assert not manager.store.view().count(StackVariables)
+
+    await post_as_alice(manager, "/strict")
+    await leader.poll()
+    assert repository.builds[-1].caller.role != DEPLOY
+
+    for change in ("set", "unset"):
+        await post_as_alice(manager, *USER_CHANGES[change])
+    assert (await manager.get(PATH))["CommitRole"]["Role"] == DEPLOY
+    await manager.call("POST", f"{PATH}/sync?approve=1")
+    assert await manager.get(f"{PATH}/strict") == {"Strict": True}
 
 
 @pytest.mark.parametrize("role", [None, "admin", DEPLOY])
