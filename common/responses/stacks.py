@@ -136,6 +136,7 @@ class StackDetailJson(StackJson, StackOriginsJson, GitOpsStateJson):
     Revisions: list[RevisionJson]
     History: NotRequired[list[HistoryEntryJson]]
     Serving: NotRequired[list[ServingJson]]
+    Strict: NotRequired[bool]
 
 
 class FollowedNameJson(TypedDict):

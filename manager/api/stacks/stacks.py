@@ -84,6 +84,7 @@ from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.rerun import list_exited_services
 from manager.stacks.services.services import VolumeMismatch
+from manager.stacks.strict import is_stack_strict
 from manager.stacks.variables.unused_variables import describe_unused_at_first_deploy
 from manager.stacks.variables.variable_scope import record_shared_scope
 from manager.stacks.volumes.shared_volumes import check_no_second_data_store_starts
@@ -160,6 +161,7 @@ class StacksApi(Endpoints):
             "Revisions": revisions,
             "History": deploys_json(stack, revisions) if stack else [],
             "Serving": serving,
+            "Strict": is_stack_strict(view, name),
             **origins,
             **_gitops_json(view, stack),
         }

@@ -46,6 +46,7 @@ class DesiredState:
 
     def stack_aspects(self) -> dict[tuple[str, str], object]:
         aspects = {(each.spec.name, "stored variables"): each.variables for each in self._variables}
+        aspects |= {(each.spec.name, "strict setting"): each.is_strict for each in self._variables}
         for stack in self._stacks:
             aspects[stack.spec.name, "revisions"] = [(each.number, each.project) for each in stack.revisions]
             aspects[stack.spec.name, "project files"] = {name: each.image for name, each in stack.files.items()}

@@ -49,6 +49,12 @@ class DirectSteps:
             shown = [each["Maintenance"] for each in user.checks.status()["Services"] if each["ID"] == service["ID"]]
             require(result.code == 0 and shown == [state == "on"], "maintenance-is-switched", result.output)
 
+    def do_strict(self, state: str) -> None:
+        """Turn it "on" or "off". The scopes check that no other command changes it."""
+        result = self._user.shoal("stack", "strict", state)
+        shown = self._user.shoal("stack", "strict").output.split()
+        require(result.code == 0 and shown == [state], "strict-is-switched", result.output)
+
     def do_emergency(self, change: str, command: str) -> None:
         """Change the site by "scale" or "update", and then "apply" a variable, "run" a command or "restart" the worker."""
         user = self._user

@@ -164,6 +164,7 @@ class _Generator:
         self._stores_variables = seed % 10 in (7, 8)
         self._random = Random(seed)
         self._upload_random = Random(f"upload {seed}")  # separate, so that uploads leave the other steps as they are
+        self._strict_random = Random(f"strict {seed}") if seed % 7 in (1, 4) else None
         self._follows = seed % 10 >= 8  # these seeds also deploy from a followed repository
 
     def generate(self, length: int) -> list[str]:
@@ -193,6 +194,8 @@ class _Generator:
         self._extend(steps, weights, length - 2, self._previews)
         if self._uploads:
             self._insert_uploads(steps)
+        if self._strict_random:
+            self._insert_strict_period(steps, self._strict_random)
         if self._builds:
             command = self._choose("run", "publish", "create", "no-build", "up")
             steps.append(self._choose(f"foreign-build {command}", f"staging-build {command}", "abandoned-build"))
@@ -216,6 +219,11 @@ class _Generator:
             mode = random.choice(("save", "apply", "apply", "invalid"))
             encoding = random.choice(("utf-8", "utf-8-sig", "utf-16"))
             steps.insert(random.randint(first, len(steps)), f"upload-env {mode} {encoding} {random.randrange(1000)}")
+
+    def _insert_strict_period(self, steps: list[str], random: Random) -> None:
+        start = steps.index("upgrade") + 1 if self._upgrades else steps.index("up")
+        steps.insert(start, "strict on")
+        steps.insert(random.randint(start + 2, len(steps) + 1), "strict off")
 
     def _list_omitted_actions(self) -> list[str]:
         """An import pins a read-only host path like node-local data, so a sequence with one either imports or moves."""

@@ -45,6 +45,13 @@ def test_setting_outlasts_variables_and_the_stack(laptop: Checkout, commands: li
     assert not laptop.cluster.world.view.count(StackVariables)
 
 
+def test_history_notes_the_setting(laptop: Checkout) -> None:
+    laptop.shoal("up --wait")
+    assert "strict" not in laptop.shoal("stack history")
+    laptop.shoal("stack strict on")
+    assert "Stack shop is strict" in laptop.shoal("stack history")
+
+
 def test_off_keeps_the_variables(laptop: Checkout) -> None:
     for command in ("env set KEY=1", "stack strict on", "stack strict off -p shop"):
         laptop.shoal(command)
