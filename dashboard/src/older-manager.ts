@@ -8,6 +8,17 @@ function isFromOlderManager({ code, status, message }: ApiError): boolean {
   return message.startsWith("invalid git URL '':"); // version 0.6.0 ignores a followed stack's `Settings`
 }
 
+/** Returns false if the request failed only because some manager lacks its feature. */
+export async function isSupported(response: Promise<unknown>): Promise<boolean> {
+  try {
+    await response;
+    return true;
+  } catch (error) {
+    if (error instanceof ApiError && (error.code === "outdated_manager" || isFromOlderManager(error))) return false;
+    throw error;
+  }
+}
+
 export async function orAskForUpgrade<T>(response: Promise<T>): Promise<T> {
   try {
     return await response;

@@ -74,6 +74,7 @@ FORM_ACTIONS = {
         [FormRequest("POST /secrets/create", {"Name": "site-git-token", "Data": _CONTENT})],
     ),
     "discard-git-token": FormAction("secret rm git-token", [FormRequest("DELETE /secrets/{id}", name="git-token")]),
+    "make-strict": FormAction("stack strict on shop", [FormRequest(f"POST {STACK}/strict", name="shop")], ("deploy",)),
     "stop-following": FormAction("stack follow --stop site", [FormRequest(f"DELETE {STACK}/follow")]),
     **_variable_actions("shop", "deploy"),
     **_variable_actions("blog"),

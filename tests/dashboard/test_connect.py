@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
+from common.reasons import ERROR_CODE_HEADER
 from tests.dashboard import private_repository
 from tests.dashboard.live_node import button, open_route, running_node
 from tests.harness.daemon import Daemon
@@ -113,8 +114,38 @@ def test_repository_is_connected_after_mistakes(page: Page, shoald: Daemon, remo
     (service,) = json.loads(shoald.shoal("service", "inspect", "shop_web").stdout)
     environment = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"]
     assert {f"PASSWORD={PASSWORD}", f"SALT={MULTILINE_KEY}"} <= set(environment)
+    assert shoald.shoal("stack", "strict", "shop").stdout == "on\n"
     assert "hush" not in page.evaluate("JSON.stringify([location.href, localStorage, sessionStorage])")
     assert "hush" not in shoald.tail(10_000)
+
+
+def open_project_form(page: Page, remote: Remote, stack: str) -> None:
+    page.get_by_label("Access token").fill(TOKEN)
+    page.get_by_label("Path", exact=True).fill("blog")
+    page.get_by_label("Stack name").fill(stack)
+    submit_field(page, "Repository URL", remote.url)
+    expect(page.get_by_label("Strict stack")).to_be_checked()
+
+
+def test_cleared_checkbox_turns_the_strict_setting_off(page: Page, shoald: Daemon, remote: Remote) -> None:
+    shoald.shoal("stack", "strict", "on", "lax")
+    open_project_form(page, remote, "lax")
+    page.get_by_label("Strict stack").uncheck()
+    button(page, "Connect and deploy").click()
+    expect(page.get_by_role("heading", name="Deploy of lax")).to_be_visible()
+    assert shoald.shoal("stack", "strict", "lax").stdout == "off\n"
+
+
+@pytest.mark.parametrize(("status", "code"), [(404, "unknown_endpoint"), (409, "outdated_manager")])
+def test_older_manager_connects_without_the_strict_setting(page: Page, remote: Remote, status: int, code: str) -> None:
+    page.route(
+        "**/strict*",
+        lambda route: route.fulfill(status=status, headers={ERROR_CODE_HEADER: code}, json={"message": "older"}),
+    )
+    open_project_form(page, remote, f"older{status}")
+    button(page, "Connect and deploy").click()
+    expect(page.get_by_role("heading", name=f"Deploy of older{status}")).to_be_visible()
+    expect(page.locator(".toasts")).to_contain_text(f"shoal stack strict on older{status}")
 
 
 def test_manager_that_ignores_the_query_asks_for_an_upgrade(page: Page, remote: Remote) -> None:

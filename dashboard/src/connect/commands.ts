@@ -21,6 +21,10 @@ export function followCommands(stack: string, { URL, Branch, Path, User, Secret 
   return [shellCommand(["shoal", "secret", "create", Secret, isSshUrl(URL) ? "deploy-key" : "token.txt"]), follow];
 }
 
+export function strictCommand(stack: string, isStrict: boolean): string {
+  return shellCommand(["shoal", "stack", "strict", isStrict ? "on" : "off", stack]);
+}
+
 export function variableCommands(stack: string, values: Record<string, string>): string[] {
   const set = ["shoal", "env", "set", "-p", stack];
   return Object.entries(values).map(([name, value]) => {

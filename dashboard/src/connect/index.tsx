@@ -12,6 +12,7 @@ import "./connect.css";
 function ConnectSteps() {
   const [draft, setDraft] = useState(EMPTY_DRAFT);
   const [values, setValues] = useState(new Map<string, string>());
+  const [isStrict, setIsStrict] = useState(true);
   const [repository, setRepository] = useState<InspectedRepository | null>(null);
 
   // Each step removes the button that had the focus.
@@ -27,6 +28,8 @@ function ConnectSteps() {
           repository={repository}
           values={values}
           onChange={(name, value) => setValues((typed) => new Map(typed).set(name, value))}
+          isStrict={isStrict}
+          onStrictChange={setIsStrict}
           onBack={() => setRepository(null)}
         />
       ) : (

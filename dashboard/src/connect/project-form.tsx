@@ -6,11 +6,19 @@ import { useFetch } from "../ui/data-hooks";
 import { FieldError, Form } from "../ui/form";
 import { Notice } from "../ui/notice";
 import { PropertyList } from "../ui/property-list";
+import { toast } from "../ui/toast";
 import { type Variable, updateVariables, variablesPath } from "../variables/requests";
-import { followCommands, variableCommands } from "./commands";
+import { followCommands, strictCommand, variableCommands } from "./commands";
 import { ProjectNotices } from "./project-notices";
 import type { InspectedRepository } from "./repository-form";
-import { type Project, type ProjectVariable, checkFollowUpdate, updateFollow, withNewSecret } from "./requests";
+import {
+  type Project,
+  type ProjectVariable,
+  checkFollowUpdate,
+  setStrict,
+  updateFollow,
+  withNewSecret,
+} from "./requests";
 import { VariableField } from "./variable-field";
 
 type Values = ReadonlyMap<string, string>;
@@ -42,10 +50,22 @@ function collectValues(
   return Object.fromEntries([["COMPOSE_FILE", composeFiles] as const, ...typed].filter(([, value]) => value));
 }
 
-async function connect({ project, settings, key }: InspectedRepository, values: Record<string, string>): Promise<void> {
+async function storeStrict(stack: string, isStrict: boolean): Promise<void> {
+  const isStored = await setStrict(stack, isStrict);
+  if (isStored || !isStrict) return;
+  const remedy = `After the upgrade, run: ${strictCommand(stack, true)}`;
+  toast(`Stack ${stack} is not strict, because a manager runs an older release. ${remedy}`, true);
+}
+
+async function connect(
+  { project, settings, key }: InspectedRepository,
+  values: Record<string, string>,
+  isStrict: boolean,
+): Promise<void> {
   const storeAndFollow = async (): Promise<void> => {
     await checkFollowUpdate(project.Name, settings, project.Current);
     if (Object.keys(values).length) await updateVariables(project.Name, { Set: values });
+    await storeStrict(project.Name, isStrict);
     await updateFollow(project.Name, settings, project.Current);
   };
   if (settings.Secret) await withNewSecret(settings.Secret, key, storeAndFollow);
@@ -72,17 +92,19 @@ interface Props {
   repository: InspectedRepository;
   values: Values;
   onChange: (name: string, value: string) => void;
+  isStrict: boolean;
+  onStrictChange: (isStrict: boolean) => void;
   onBack: () => void;
 }
 
-export function ProjectForm({ repository, values, onChange, onBack }: Props) {
+export function ProjectForm({ repository, values, onChange, isStrict, onStrictChange, onBack }: Props) {
   const { project, settings } = repository;
   const [showsValues, setShowsValues] = useState(false);
   const [stored, storedError] = useFetch<Variable[]>(variablesPath(project.Name));
   const changed = collectValues(repository, values, stored ?? []);
 
   const submit = async (): Promise<void> => {
-    await connect(repository, changed).catch(blameVariable);
+    await connect(repository, changed, isStrict).catch(blameVariable);
     navigate(pageUrl("connect", project.Name, { after: String(project.LastBuild) }));
   };
   return (
@@ -120,8 +142,19 @@ export function ProjectForm({ repository, values, onChange, onBack }: Props) {
           onInput={(value) => onChange(variable.Name, value)}
         />
       ))}
+      <div>
+        <Checkbox label="Strict stack" checked={isStrict} onChange={onStrictChange} />
+        <div class="hint">
+          Commits and scripts make the careful choice instead of only warning. For example, they neither upgrade a
+          database because its tag has moved, nor empty a password.
+        </div>
+      </div>
       <EquivalentCommand
-        lines={[...variableCommands(project.Name, changed), ...followCommands(project.Name, settings)]}
+        lines={[
+          ...variableCommands(project.Name, changed),
+          strictCommand(project.Name, isStrict),
+          ...followCommands(project.Name, settings),
+        ]}
       />
     </Form>
   );

@@ -1,6 +1,6 @@
 /** The requests that connect a repository and edit a followed stack. The managers decide which settings are kept. */
 import { ApiError, getJson, sendJson } from "../api";
-import { orAskForUpgrade } from "../older-manager";
+import { isSupported, orAskForUpgrade } from "../older-manager";
 import { canCall } from "../session";
 import { type CommitRole, type FollowSettings, stackPath } from "../stacks/history";
 import { encodeBase64 } from "../ui/base64";
@@ -62,6 +62,11 @@ export function checkFollowUpdate(
     Settings: settings,
     Expected: expected,
   });
+}
+
+/** Returns false if a manager is too old for the setting. */
+export function setStrict(stack: string, isStrict: boolean): Promise<boolean> {
+  return isSupported(sendJson("POST", `${stackPath(stack)}/strict?enabled=${isStrict}`));
 }
 
 export async function findFreeSecretName(stack: string, current: FollowSettings | null): Promise<string> {

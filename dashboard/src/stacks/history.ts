@@ -57,6 +57,7 @@ export interface StackDetails {
   Revisions: Revision[];
   History?: Deploy[];
   Serving?: ServingRevision[];
+  Strict?: boolean;
   Follow?: FollowSettings;
   CommitRole?: CommitRole; // managers of version 0.6.0 omit it
   Commit?: string; // the last one that was deployed with these settings
