@@ -116,6 +116,8 @@ def has_previews(seed: int) -> bool:
 def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[str]:
     if is_virtual and seed % 19 in (13, 16):
         return generate_data_steps(seed, length)
+    if is_virtual and seed % 37 == 20:
+        return generate_job_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
 
 
@@ -141,6 +143,24 @@ def generate_data_steps(seed: int, length: int) -> list[str]:
             f"finished-job {random.choice(('inactive', 'orphan'))} {random.choice(('start', 'restart'))}": 0.7,
             f"unselected-removal {random.choice(('down', 'rm -fs'))}": 0.7,
             f"shutdown {random.randrange(3)} 25": 0.5,
+        }
+        steps += random.choices([*weights], [*weights.values()])
+    return steps
+
+
+def generate_job_steps(seed: int, length: int) -> list[str]:
+    """Return steps of job_steps.py."""
+    random = Random(seed)
+    steps: list[str] = []
+    while len(steps) < length:
+        weights = {
+            f"job-up {random.choice(('default', 'default', 'profile', 'second', 'restore', 'importer'))}": 4,
+            f"job-cancel {random.choice(('stop', 'kill'))}": 1,
+            f"job-compose {random.choice(('files', 'name'))} {random.choice(('stop', 'start', 'restart'))}": 4,
+            "job-apply": 1,
+            "job-rollback": 1,
+            "job-update-dependency": 1,
+            "job-edit": 1,
         }
         steps += random.choices([*weights], [*weights.values()])
     return steps

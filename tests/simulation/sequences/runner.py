@@ -16,6 +16,7 @@ from tests.simulation.sequences.editor_steps import EditorSteps
 from tests.simulation.sequences.follow_steps import FollowSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
+from tests.simulation.sequences.job_steps import JOB_STACK, JobSteps
 from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.preview_steps import PreviewSteps
@@ -56,9 +57,11 @@ class SequenceRunner:
         self._users = [StackUser(target, stack, directory / stack, log) for stack in STACKS]  # the first is selected
         self._drained = ""
         self._data_steps = None
+        self._job_steps = None
         self._previews = None
         if isinstance(target, VirtualCluster):
             self._data_steps = DataSteps(target, directory / DATA_STACK, log)
+            self._job_steps = JobSteps(target, directory / JOB_STACK, log)
             self._previews = PreviewSteps(target, self._users[0], log)
 
     def run_step(self, step: str) -> None:
@@ -68,7 +71,7 @@ class SequenceRunner:
         groups = [group(self._target, self._users[0]) for group in STEP_GROUPS]
         [action] = [
             getattr(owner, method)
-            for owner in (self, self._users[0], self._data_steps, self._previews, *groups)
+            for owner in (self, self._users[0], self._data_steps, self._job_steps, self._previews, *groups)
             if hasattr(owner, method)
         ]
         if name in ("edit", "switch"):

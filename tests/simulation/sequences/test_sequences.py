@@ -28,6 +28,10 @@ SEQUENCES = {
     "second stack, and down with a dropped volume": "second-stack; data-down plain",
     "services outside the selection": "second-project down -v; finished-job orphan start; unselected-removal down",
     "orphan returns after down": "data-up; set-storage cache none; data-down volume; set-storage cache volume",
+    "finished and canceled jobs": (
+        "job-up restore; job-up second; job-cancel stop; job-compose name restart; job-update-dependency; job-edit; "
+        "job-rollback; job-compose files stop; job-compose files start"
+    ),
     "stopped data store": "stopped-store",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
     "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
@@ -373,6 +377,16 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "site-stays-up",
         "start after a failed migration",
         (dependencies, "is_marked_stable", lambda *_: False),
+    ),
+    "deploy without files reruns every job": (
+        "finished-job-stays-finished",
+        "finished and canceled jobs",
+        (planner, "find_jobs_to_skip", lambda *_, **__: {}),
+    ),
+    "named stop is not recorded": (
+        "finished-job-stays-finished",
+        "finished and canceled jobs",
+        ("manager.api.services.start_stop._mark_canceled", lambda _, service: service),
     ),
     "stop without a reason": (
         "stop-has-reason",
