@@ -7,7 +7,8 @@ Each service is one of these:
   A service that has moved out of its files is no link;
 - *unselected*: its profile is inactive, or it has left the files.
 
-Commands leave another project alone. They cover unselected services, but never rerun one that has exited.
+Commands leave another project alone. They cover unselected services. manager/state/services/rerun_decision.py decides which
+jobs run again.
 
 Only a client can tell which files exist, so it sends the result to the managers. For clients of any release, those also keep the
 orphans of a development node and the services of another directory with the same name.
@@ -15,7 +16,7 @@ orphans of a development node and the services of another directory with the sam
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 
@@ -32,26 +33,21 @@ class ServiceFacts(NamedTuple):
     files: frozenset[str] = frozenset()  # the compose files that supplied its settings, if they were recorded
     has_existing_file: bool = False
     declaring_files: frozenset[str] = frozenset()  # those of `files` that still declare it
-    has_exited: bool = False  # on its own, even if it was stopped afterward
-    is_stopped: bool = False
-    requires: frozenset[str] = frozenset()  # it cannot start while one of these is stopped
 
 
 class ServiceSelection(NamedTuple):
-    """Partitions the deployed services, except for `not_started`, which is a subset of `unselected`."""
+    """Partitions the deployed services."""
 
     enabled: frozenset[str]
     unselected: frozenset[str]
     other_project: frozenset[str]
-    not_started: frozenset[str]
 
 
 def select_services(project: ProjectFacts, deployed: Sequence[ServiceFacts]) -> ServiceSelection:
     keys = frozenset(service.key for service in deployed)
     other_project = _find_other_project(project, deployed)
     unselected = keys - project.enabled - other_project
-    not_started = _find_not_started(deployed, project.enabled, unselected)
-    return ServiceSelection(keys & project.enabled, unselected, other_project, not_started)
+    return ServiceSelection(keys & project.enabled, unselected, other_project)
 
 
 def _find_other_project(project: ProjectFacts, deployed: Sequence[ServiceFacts]) -> frozenset[str]:
@@ -77,38 +73,9 @@ def _has_moved(service: ServiceFacts) -> bool:
     return service.has_existing_file and not service.declaring_files
 
 
-def _find_not_started(
-    deployed: Sequence[ServiceFacts], enabled: Collection[str], unselected: frozenset[str]
-) -> frozenset[str]:
-    """Return the unselected services that have exited or would wait for one, unless an enabled service would wait for them."""
-    stopped = {service.key: service for service in deployed if service.is_stopped}
-    exited = {service.key for service in deployed if service.has_exited}
-    optional = unselected - _find_awaited(enabled, stopped)
-    skipped = optional & exited
-    return skipped.union(key for key in optional if _find_awaited([key], stopped) & skipped)
-
-
-def _find_awaited(keys: Iterable[str], stopped: Mapping[str, ServiceFacts]) -> set[str]:
-    """Return the stopped services among `keys`, and those that have to start before them."""
-    awaited = set()
-    pending = [*keys]
-    while pending:
-        key = pending.pop()
-        if key in stopped and key not in awaited:
-            awaited.add(key)
-            pending += stopped[key].requires
-    return awaited
-
-
 def describe_other_project(keys: Iterable[str]) -> str:
     return f"leaving {', '.join(sorted(keys))} alone: deployed from other compose files"
 
 
 def describe_unselected(keys: Iterable[str]) -> str:
     return f"including services that the files and profiles do not enable: {', '.join(sorted(keys))}"
-
-
-def describe_not_started(keys: Collection[str]) -> str:
-    pronoun = "it" if len(keys) == 1 else "them"
-    names = ", ".join(sorted(keys))
-    return f"not running {names} again: no active profile or file enables {pronoun}; name {pronoun} to run {pronoun}"

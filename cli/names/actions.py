@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import CLUSTER_PATH, object_path
+from cli.escape import echo
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
 from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
@@ -29,11 +30,16 @@ MAX_IDS_PER_QUERY = 32
 QUIET_WAIT = 2.0  # seconds before a command reports what it is waiting for
 
 
-def stop_services_and_wait(client: DaemonClient, services: Iterable[Service], timeout: int | None) -> None:
-    """Have the managers stop each service after its dependents. They kill the tasks that take more than `timeout` seconds."""
+def stop_services_and_wait(
+    client: DaemonClient, services: Iterable[Service], timeout: int | None, *, is_named: bool = False
+) -> None:
+    """Have the managers stop each service after its dependents. They kill the tasks that take more than `timeout` seconds.
+
+    `is_named` means that the user has named each service, which cancels a running job.
+    """
     services = [*services]
     if services:
-        _request_stop(client, services, timeout)
+        _request_stop(client, services, timeout, is_named=is_named)
     for service, _ in _watch_unsettled(client, services, stopped=True):
         if not service.get("Stopped"):
             raise CliError(f"service {service['Spec']['Name']} was started again while it was stopping")
@@ -44,29 +50,68 @@ def _without_removed(client: DaemonClient, services: list[Service]) -> list[Serv
     return [service for service in services if service["ID"] in existing]
 
 
-def _request_stop(client: DaemonClient, services: list[Service], timeout: int | None) -> None:
+def _request_stop(client: DaemonClient, services: list[Service], timeout: int | None, *, is_named: bool) -> None:
+    body: dict[str, object] = {"Services": _ids(services), "Timeout": timeout}
+    if is_named:
+        body["IsNamed"] = True
     try:
-        client.post(f"{CLUSTER_PATH}/services/stop", {"Services": _ids(services), "Timeout": timeout})
+        client.post(f"{CLUSTER_PATH}/services/stop", body)
     except ApiError as error:
         if is_older_manager_error(error):
             stop_one_by_one(client, services, timeout)
         elif error.status == 404 and (remaining := _without_removed(client, services)) != services:
-            _request_stop(client, remaining, timeout)  # the job of a one-off command can disappear at any time
+            # The job of a one-off command can disappear at any time.
+            _request_stop(client, remaining, timeout, is_named=is_named)
         else:
             raise
 
 
-def request_start(client: DaemonClient, services: list[Service], *, run_skipped: bool = False) -> list[Service]:
-    """Start the services in one request, and return them. A migration that a rollback skipped needs `run_skipped`."""
+class StartScope(NamedTuple):
+    """Holds what the managers need to decide which jobs run again. `enabled` is None for a command without files."""
+
+    named: Sequence[Service]
+    enabled: Collection[str] | None
+
+    def to_json(self) -> dict[str, object]:
+        enabled = None if self.enabled is None else sorted(self.enabled)
+        return {"Named": _ids(_without_one_offs(self.named)), "Enabled": enabled}
+
+
+def report_skipped_jobs(response: ServicesStartedJson) -> None:
+    for note in response.get("Notes", ()):
+        echo(note, err=True)
+
+
+def fetch_skipped_jobs(client: DaemonClient, services: list[Service], scope: StartScope) -> ServicesStartedJson | None:
+    """Ask which of the services must not start. Return None if the manager is too old to decide."""
+    body = {"Services": _ids(_without_one_offs(services)), **scope.to_json()}
     try:
-        response: ServicesStartedJson = client.post(
-            f"{CLUSTER_PATH}/services/start", {"Services": _ids(services), "RunSkipped": run_skipped}
-        )
+        response: ServicesStartedJson = client.post(f"{CLUSTER_PATH}/services/plan-start", body)
+    except ApiError as error:
+        if is_older_manager_error(error):
+            return None
+        raise
+    return response
+
+
+def request_start(
+    client: DaemonClient, services: list[Service], *, run_skipped: bool = False, scope: StartScope | None = None
+) -> list[Service]:
+    """Start the services in one request, and return them. A migration that a rollback skipped needs `run_skipped`.
+
+    Without a `scope`, the managers treat each service as named.
+    """
+    body: dict[str, object] = {"Services": _ids(services), "RunSkipped": run_skipped}
+    if scope:
+        body |= scope.to_json()
+    try:
+        response: ServicesStartedJson = client.post(f"{CLUSTER_PATH}/services/start", body)
     except ApiError as error:
         if not is_older_manager_error(error):
             raise
         start_one_by_one(client, services)
         return services
+    report_skipped_jobs(response)
     return [service for service in services if service["ID"] not in response["Skipped"]]
 
 

@@ -17,9 +17,11 @@ from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
 from cli.compose.find import ComposeProject, ProjectLoader, with_dependencies
 from cli.escape import echo, escape_control_chars
-from cli.names.dependencies import find_dependencies, find_dependents, find_restart_dependents, list_dependency_keys
+from cli.names.actions import StartScope, fetch_skipped_jobs, report_skipped_jobs
+from cli.names.dependencies import find_dependencies, find_dependents, find_restart_dependents
 from cli.names.services import Service, compose_service_name, is_one_off
 from cli.service.health import fetch_service_health, fetch_stopped_service_ids
+from cli.stack import older_manager_jobs
 from cli.stack.checkout.variables import fetch_stored_variables, with_stored_files
 from cli.stack.checks.finding import Finding
 from cli.stack.checks.removal import describe_removal
@@ -33,7 +35,6 @@ from common.service_selection import (
     ProjectFacts,
     ServiceFacts,
     ServiceSelection,
-    describe_not_started,
     describe_other_project,
     describe_unselected,
     select_services,
@@ -41,6 +42,7 @@ from common.service_selection import (
 from common.strict import advise_strict
 
 if TYPE_CHECKING:
+    from common.responses.services import ServicesStartedJson
     from common.responses.stacks import StackSummaryJson
 
 
@@ -55,21 +57,44 @@ class ServiceSelector:
         self._services = {compose_service_name(service): service for service in services if not is_one_off(service)}
 
     def select_to_start(self) -> list[Service]:
-        if skipped := self.selection.not_started:
-            echo(describe_not_started(skipped), err=True)
-        return [service for service in self._select_own() if compose_service_name(service) not in skipped]
+        return self._without_skipped_jobs(self._select_own(), named=[])
 
     def select_restart_dependents(self, named: Sequence[Service]) -> list[Service]:
         """Return the services that restart with the `named` ones."""
         dependents = find_restart_dependents(named, self._services.values())
-        if not dependents:
-            return []
+        return find_restart_dependents(named, self._without_skipped_jobs(dependents, named))
 
-        skipped = self.selection.not_started.intersection(map(compose_service_name, dependents))
-        if skipped:
-            echo(describe_not_started(skipped), err=True)
-        remaining = (service for service in dependents if compose_service_name(service) not in skipped)
-        return find_restart_dependents(named, remaining)
+    def describe_start(self, named: Sequence[Service]) -> StartScope:
+        return StartScope(named, self._enabled_by_files)
+
+    def _without_skipped_jobs(self, services: list[Service], named: Sequence[Service]) -> list[Service]:
+        """Omit the jobs that must not run again, among the `services` that a command starts in addition to the `named` ones."""
+        keys = self._services.keys() & map(compose_service_name, services)
+        if not keys or keys.issubset(self._enabled_by_files or ()):
+            return services
+
+        response = fetch_skipped_jobs(self._client, services, self.describe_start(named))
+        if response is None:
+            response = self._skip_jobs_for_older_manager(keys, named)
+        report_skipped_jobs(response)
+        return [service for service in services if service["ID"] not in response["Skipped"]]
+
+    def _skip_jobs_for_older_manager(self, keys: set[str], named: Sequence[Service]) -> ServicesStartedJson:
+        enabled = self._project.enabled.union(map(compose_service_name, named))
+        skipped = keys & older_manager_jobs.find_skipped_jobs(self._services, enabled, self._exited)
+        return {
+            "Skipped": [self._services[key]["ID"] for key in skipped],
+            "Notes": [older_manager_jobs.describe_skipped_jobs(skipped)] if skipped else [],
+        }
+
+    @cached_property
+    def _enabled_by_files(self) -> frozenset[str] | None:
+        """None if the command has no files that declare a service, so that the last deploy decides."""
+        if self._described_project:
+            return self._described_project.enabled
+        if self._loader.has_files and self._declared_in_invalid_files:
+            return self._project.enabled
+        return None
 
     def select_to_stop(self, ids: Collection[str] | None = None) -> list[Service]:
         """Return the services to stop or remove, among those with these IDs."""
@@ -165,12 +190,9 @@ class ServiceSelector:
     def selection(self) -> ServiceSelection:
         project = self._project
         deployed = [ServiceFacts(key) for key in self._services]
-        if project.enabled.issuperset(self._services):
-            return select_services(project, deployed)  # no further facts are needed
-
-        if project.files:
+        if project.files and not project.enabled.issuperset(self._services):
             deployed = self._deployed_files
-        return select_services(project, [*map(self._with_state, deployed)])
+        return select_services(project, deployed)
 
     @cached_property
     def _deployed_files(self) -> list[ServiceFacts]:
@@ -183,23 +205,18 @@ class ServiceSelector:
             echo(describe_other_project(others), err=True)
         return [service for service in self._listed if _project_key(service) not in others]
 
-    def _with_state(self, facts: ServiceFacts) -> ServiceFacts:
-        service = self._services[facts.key]
-        return facts._replace(
-            has_exited=facts.key in self._exited,
-            is_stopped=bool(service.get("Stopped")),
-            requires=frozenset(list_dependency_keys(service, only_blocking=True)),
-        )
-
     @cached_property
     def _project(self) -> ProjectFacts:
         if self._loader.has_files:
-            return self._load_project() or self._read_invalid_project()
-        if self._loader.has_profiles and (project := self._load_project()):
-            return project._replace(files=frozenset())
+            return self._described_project or self._read_invalid_project()
+        if self._described_project:
+            return self._described_project._replace(files=frozenset())
         return ProjectFacts(self._find_last_enabled())
 
-    def _load_project(self) -> ProjectFacts | None:
+    @cached_property
+    def _described_project(self) -> ProjectFacts | None:
+        if not self._loader.has_files and not self._loader.has_profiles:
+            return None
         project = self._loaded_project
         return describe_project(project) if project else None
 
@@ -217,14 +234,18 @@ class ServiceSelector:
         except CliError:
             return ProjectFacts(enabled)
 
-        declared: frozenset[str] = frozenset()
-        with suppress(CliError):
-            declared = frozenset(map(str, self._stored_loader.read_service_names()))
+        declared = self._declared_in_invalid_files
         paths = frozenset(os.path.realpath(os.path.join(files.directory, name)) for name in files.names)
         if not declared:  # only their paths identify empty or unreadable files
             by_path = select_services(ProjectFacts(frozenset(), files=paths), self._deployed_files)
             return ProjectFacts(enabled - by_path.other_project, files=paths)
         return ProjectFacts(declared & enabled, declared - enabled, paths)
+
+    @cached_property
+    def _declared_in_invalid_files(self) -> frozenset[str]:
+        with suppress(CliError):
+            return frozenset(map(str, self._stored_loader.read_service_names()))
+        return frozenset()
 
     def _find_last_enabled(self) -> frozenset[str]:
         recorded = self._summary.get("EnabledServices")

@@ -129,7 +129,7 @@ def kill(session: CliSession, /, signal: str | None, names: tuple[str, ...], **_
         for container in _list_own_containers(session, names):
             session.client.post(object_path("containers", container["Id"], "kill"), signal=signal)
         return
-    stop_services_and_wait(session.client, find_services_to_stop(session, names), 0)
+    stop_services_and_wait(session.client, find_services_to_stop(session, names), 0, is_named=bool(names))
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")

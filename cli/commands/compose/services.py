@@ -80,7 +80,7 @@ def _print_replica_logs(
 @click.pass_obj
 def stop(session: CliSession, timeout: int | None, names: tuple[str, ...]) -> None:
     announce_remote_project(session)
-    stop_services_and_wait(session.client, find_services_to_stop(session, names), timeout)
+    stop_services_and_wait(session.client, find_services_to_stop(session, names), timeout, is_named=bool(names))
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")
@@ -110,13 +110,15 @@ def _start_dependencies(session: CliSession, services: list[Service]) -> None:
         return
 
     deployed = find_project_services(session)
-    if is_development_node(session.client.get("/info")):
+    is_development = is_development_node(session.client.get("/info"))
+    if is_development:
         dependencies = find_dependencies(services, deployed, only_blocking=False)
     else:
         stopped = [service for service in services if service.get("Stopped")]
         dependencies = find_dependencies(stopped, deployed, only_blocking=True)
     if stopped_dependencies := [service for service in dependencies if service.get("Stopped")]:
-        request_start(session.client, stopped_dependencies)
+        scope = create_selector(session).describe_start(services) if is_development else None
+        request_start(session.client, stopped_dependencies, scope=scope)
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]")

@@ -94,10 +94,13 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
     """
     client = session.client
 
-    def stop_services(services: list[Service]) -> None:
+    def stop_services(services: list[Service], *, is_named: bool = False) -> None:
         if signal:
             raise CliError("--signal applies only to containers: a service uses its configured stop signal")
-        stop_services_and_wait(client, services, timeout)
+        stop_services_and_wait(client, services, timeout, is_named=is_named)
+
+    def stop_match(match: ServiceOrStackMatch) -> None:
+        stop_services(match.services, is_named=not match.stack)
 
     def stop_container(name: str) -> None:
         service = _service_of_task(client, name) if name.rpartition(".")[2].isdigit() else ""
@@ -109,7 +112,7 @@ def stop(session: CliSession, signal: str | None, timeout: int | None, names: tu
     if not names:
         apply_to_current_project(session, lambda selector: stop_services(selector.select_to_stop()))
     announce_remote_target(session, "Target", *names)
-    _for_each_target(client, names, stop_container, stop_services)
+    for_each_name(names, lambda name: run_on_container_or_services(client, name, stop_container, stop_match))
 
 
 def _service_of_task(client: DaemonClient, name: str) -> str:

@@ -379,7 +379,7 @@ def _handle_interrupt(client: DaemonClient, deployed: _Deployed, options: UpOpti
     if options.rm:
         _remove_project(client, deployed)
     elif options.follows_logs and (services := find_services_to_stop(client, deployed.plan, deployed.attachment)):
-        stop_interrupted_services(client, services)
+        stop_interrupted_services(client, services, is_named=bool(options.names))
         if logs:
             logs.print_rest()
     else:

@@ -94,10 +94,10 @@ def find_services_to_stop(client: DaemonClient, plan: Plan, attachment: Attachme
     return [service for service in owned if runtime_policy(service["Spec"]["Labels"]).stops_on_interrupt]
 
 
-def stop_interrupted_services(client: DaemonClient, services: list[Service]) -> None:
+def stop_interrupted_services(client: DaemonClient, services: list[Service], *, is_named: bool) -> None:
     try:
         names = ", ".join(sorted(map(compose_service_name, services)))
         echo(f"\nStopping {names}. Press Ctrl-C again to kill.", err=True)
-        stop_services_and_wait(client, services, None)
+        stop_services_and_wait(client, services, None, is_named=is_named)
     except KeyboardInterrupt:
-        stop_services_and_wait(client, services, 0)
+        stop_services_and_wait(client, services, 0, is_named=is_named)

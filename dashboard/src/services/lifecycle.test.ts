@@ -29,3 +29,14 @@ test("older managers start each service, except for one-off commands", async () 
   await startServices(services);
   expect(vi.mocked(sendJson).mock.calls.slice(1)).toEqual([["POST", "/shoal/v1/cluster/services/web/start"]]);
 });
+
+test("starting a stack names no service, and returns the notes about skipped jobs", async () => {
+  vi.mocked(sendJson).mockResolvedValue({ Skipped: ["run"], Notes: ["not running run again"] });
+  expect(await startServices(services)).toEqual(["not running run again"]);
+  expect(vi.mocked(sendJson).mock.calls[0]?.[2]).toEqual({ Services: ["web", "run"], Named: [] });
+});
+
+test("stopping one service reports that the user named it", async () => {
+  await stopServices(services, vi.fn(), true);
+  expect(vi.mocked(sendJson).mock.calls[0]?.[2]).toMatchObject({ IsNamed: true });
+});

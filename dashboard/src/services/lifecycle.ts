@@ -24,13 +24,16 @@ async function fetchStatuses(ids: readonly string[]): Promise<ServiceStatus[]> {
   return statuses;
 }
 
-async function requestAction(services: readonly Service[], action: "stop" | "start", options = {}): Promise<void> {
+/** Returns the managers' notes about the services that they have skipped. */
+async function requestAction(services: readonly Service[], action: "stop" | "start", options = {}): Promise<string[]> {
   const existing = await fetchStatuses(services.map(({ id }) => id)); // one-off commands can disappear at any time
   try {
-    await sendJson("POST", `/shoal/v1/cluster/services/${action}`, {
+    const path = `/shoal/v1/cluster/services/${action}`;
+    const response = await sendJson<{ Notes?: string[] } | undefined>("POST", path, {
       Services: existing.map(({ ID }) => ID),
       ...options,
     });
+    return response?.Notes ?? [];
   } catch (error) {
     if (!isOlderManagerError(error)) throw error;
     // Managers of release 0.2.0 or older take one service per request, and would run a one-off command again.
@@ -38,6 +41,7 @@ async function requestAction(services: readonly Service[], action: "stop" | "sta
       if (action === "start" && Spec.Labels?.[ONE_OFF_LABEL] !== undefined) continue;
       await sendJson("POST", `/shoal/v1/cluster/services/${ID}/${action}`);
     }
+    return [];
   }
 }
 
@@ -60,16 +64,20 @@ async function waitUntilStopped(ids: readonly string[], report: ReportProgress):
   }
 }
 
-/** Requests the stop, and waits for all tasks to exit. */
-export async function stopServices(services: readonly Service[], report: ReportProgress): Promise<void> {
-  await requestAction(services, "stop");
+/** Requests the stop, and waits for all tasks to exit. `isNamed` means that the user chose a service, which cancels a job. */
+export async function stopServices(
+  services: readonly Service[],
+  report: ReportProgress,
+  isNamed = false,
+): Promise<void> {
+  await requestAction(services, "stop", isNamed ? { IsNamed: true } : {});
   await waitUntilStopped(
     services.map(({ id }) => id),
     report,
   );
 }
 
-/** Starts the services without waiting for their tasks. A migration that a rollback skipped needs `RunSkipped`. */
-export function startServices(services: readonly Service[], RunSkipped = false): Promise<void> {
-  return requestAction(services, "start", { RunSkipped });
+/** Starts the services without waiting for their tasks. Unless `isNamed`, the managers can skip jobs, and return notes about them. */
+export function startServices(services: readonly Service[], isNamed = false): Promise<string[]> {
+  return requestAction(services, "start", isNamed ? { RunSkipped: true } : { Named: [] });
 }

@@ -116,7 +116,7 @@ export function StackDetail({ stack, tab }: { stack: Stack; tab: string }) {
                 Deploy
               </a>
             )}
-            <StopStartButtons name={stack.name} services={members} />
+            <StopStartButtons name={stack.name} services={members} isStack />
             <button class="quiet destructive" onClick={() => void remove(stack.name, members.length)}>
               Remove
             </button>

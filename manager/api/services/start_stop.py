@@ -34,7 +34,9 @@ SERVICES_PATH = "/shoal/v1/cluster/services"
 class StartServicesRequest(EngineSpec, frozen=True, kw_only=True):
     services: list[str]  # IDs or names
     run_skipped: bool = False  # also start the migrations that a rollback restored without running them
-    named: list[str] | None = None  # those that the user has named; None stands for all
+    named: list[str] | None = (
+        None  # those that the user has named, even if another request starts them; None stands for all
+    )
     enabled: list[str] | None = None  # the compose keys that the command's files enable, if it has files
 
 
@@ -105,7 +107,8 @@ class ServiceStartStopApi(Endpoints):
         if body.named is None:
             return {"Skipped": []}
 
-        named = {service.id for service in _require_services(view, body.named)}
+        named = {service.id: service for service in _require_services(view, body.named)}
+        services = [*services, *named.values()]
         skipped = []
         notes = []
         for stack in sorted(set(map(stack_name_of, services)) - {""}):

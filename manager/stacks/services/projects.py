@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from msgspec.structs import replace
 
 from common.model import Deployment, Stack
-from common.model.stack import SourceFile, StackProject
+from common.model.stack import ProjectOrigin, SourceFile, StackProject
 from manager.stacks.revisions import unseal_templates
 from manager.state.vault import Vault
 
@@ -21,13 +21,22 @@ def record_projects(
         return replace(revised, projects=_restrict(before.projects, deployed))
 
     inactive = set(deployment.inactive).difference(deployment.other_services)
-    own = StackProject(
-        services=sorted(deployed & inactive.union(deployment.project.get("services", {}))),
-        has_named_files=deployment.origin.named,
-    )
-    other_keys = deployed.difference(own.services)
+    own_keys = deployed & inactive.union(deployment.project.get("services", {}))
+    if spared := deployed.intersection(deployment.inactive, deployment.other_services):
+        own_keys |= spared & _find_same_file_services(before, own_keys, deployment.origin, vault)
+
+    own = StackProject(services=sorted(own_keys), has_named_files=deployment.origin.named)
+    other_keys = deployed - own_keys
     others = _restrict(read_projects(before, vault), other_keys) if other_keys else []
     return replace(revised, projects=_restrict([own, *others], deployed))
+
+
+def _find_same_file_services(stack: Stack, own_keys: set[str], origin: ProjectOrigin, vault: Vault) -> set[str]:
+    """Return the services that were deployed together with `own_keys`, and from no other files than those of `origin`."""
+    related = (project for project in read_projects(stack, vault) if not own_keys.isdisjoint(project.services))
+    sources = _read_compose_sources(stack, vault)
+    keys = (key for project in related for key in project.services)
+    return {key for key in keys if all(source.file in origin.files for source in sources.get(key, ()))}
 
 
 def _restrict(projects: Iterable[StackProject], keys: set[str]) -> list[StackProject]:

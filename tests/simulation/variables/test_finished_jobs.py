@@ -1,0 +1,213 @@
+"""Tests that every command applies the manager's rule about finished and canceled jobs."""
+
+import json
+from unittest.mock import patch
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from common.model import Service, Stack, Task
+from manager.store.base import PutObject
+from tests.simulation.variables.checkout import STACK_PATH, Checkout
+from worker.api.projects.reading import read_compose_project
+
+KEY = "environment: {KEY: '${KEY}'}"
+COMPLETED = "{condition: service_completed_successfully}"
+APPLICATION = f"""
+services:
+  web: {{image: app, restart: always, {KEY}, depends_on: {{migrate: {COMPLETED}}}}}
+  migrate: {{image: migrate, {KEY}}}
+  warm: {{image: migrate, {KEY}}}
+  restore: {{image: migrate, profiles: [tools], {KEY}}}
+  importer: {{image: app, profiles: [tools], {KEY}}}
+  adminer: {{image: app, profiles: [tools], restart: always}}
+  viewer: {{image: app, profiles: [tools], restart: always, {KEY}, depends_on: {{restore: {COMPLETED}}}}}
+  follower: {{image: app, profiles: [tools], restart: always, depends_on: [importer]}}
+"""
+SECOND_FILE = f"name: shop\nservices: {{seed: {{image: migrate, {KEY}}}}}"
+
+
+@pytest.fixture
+def shop(laptop: Checkout) -> Checkout:
+    laptop.write({"compose.yaml": APPLICATION, "seed.yaml": SECOND_FILE})
+    laptop.shoal("env set KEY=first")
+    run(laptop, "up -d")
+    return laptop
+
+
+def run(checkout: Checkout, command: str) -> str:
+    output = checkout.shoal(command)
+    checkout.cluster.wait(20)
+    return output
+
+
+def list_started(checkout: Checkout, command: str) -> set[str]:
+    """Run the command, and return the keys of the services that got a new task."""
+    view = checkout.cluster.world.view
+    before = {task.id for task in view.all(Task)}
+    run(checkout, command)
+    view = checkout.cluster.world.view
+    added = (task for task in view.all(Task) if task.id not in before)
+    return {view.get(Service, task.service_id).spec.name.removeprefix("shop_") for task in added}
+
+
+def edit_stack(checkout: Checkout, **fields: object) -> None:
+    (stack,) = checkout.cluster.world.view.all(Stack)
+    checkout.cluster.world.commit(PutObject(replace(stack, **fields)))
+
+
+def latest_status(checkout: Checkout) -> str:
+    return checkout.cluster.get(STACK_PATH)["Revisions"][-1]["Status"]
+
+
+@pytest.mark.parametrize("command", ["compose start restore", "compose --profile tools start", "up -d restore"])
+def test_applied_variable_reaches_a_finished_job_without_running_it(shop: Checkout, command: str) -> None:
+    run(shop, "up -d restore")
+    assert list_started(shop, "env set KEY=second --apply") == {"web", "migrate", "warm"}
+    assert shop.environment("restore")["KEY"] == "second"
+    assert latest_status(shop) == "succeeded"
+    shop.shoal("status")
+
+    output = run(shop, "env set KEY=third --apply")
+    assert shop.environment("restore")["KEY"] == "third"
+    assert "restore" not in list_started(shop, "compose -p shop restart"), output
+    assert "restore" in list_started(shop, command)
+
+
+def test_plan_says_that_the_job_does_not_run(shop: Checkout) -> None:
+    run(shop, "up -d restore")
+    output = run(shop, "env set KEY=second --apply")
+    assert "stopped, so that it does not run again" in output
+    assert "not running restore again" in output
+
+
+def test_update_does_not_wait_for_a_skipped_job(shop: Checkout) -> None:
+    run(shop, "up -d viewer")
+    assert list_started(shop, "env set KEY=second --apply") == {"web", "migrate", "warm", "viewer"}
+    assert latest_status(shop) == "succeeded"
+    run(shop, "compose -p shop stop")
+    assert list_started(shop, "compose -p shop start") == {"web", "migrate", "warm", "viewer"}
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+@pytest.mark.parametrize("command", ["compose -p shop restart", "compose -p shop start", "env set KEY=second --apply"])
+def test_job_of_a_project_without_a_running_service_is_skipped(shop: Checkout, command: str, is_recorded: bool) -> None:
+    run(shop, "up -d -f seed.yaml")
+    run(shop, "up -d")
+    if not is_recorded:
+        edit_stack(shop, projects=[])
+
+    started = list_started(shop, command)
+    assert "warm" in started
+    assert "seed" not in started
+    assert list_started(shop, "compose -f seed.yaml restart") == {"seed"}
+
+
+def test_stopped_stack_starts_with_the_jobs_of_its_servers_project(shop: Checkout) -> None:
+    run(shop, "up -d -f seed.yaml")
+    run(shop, "compose -p shop stop")
+    assert list_started(shop, "compose -p shop start") == {"web", "migrate", "warm"}
+
+
+def test_stack_of_one_job_reruns_it_only_by_name_or_with_its_file(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {report: {image: migrate}}"})
+    run(laptop, "up -d")
+    assert "not running report again: no service that was deployed with it is running" in run(
+        laptop, "compose -p shop restart"
+    )
+    assert list_started(laptop, "compose -p shop restart") == set()
+    assert list_started(laptop, "compose -p shop restart report") == {"report"}
+    assert list_started(laptop, "restart") == {"report"}
+
+
+def test_exposed_server_without_a_restart_policy_starts_with_its_stack(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": "services: {web: {image: app, ports: ['8080:80']}, worker: {image: app}}"})
+    run(laptop, "up -d")
+    run(laptop, "compose stop web worker")
+    assert list_started(laptop, "compose -p shop start") == {"web", "worker"}
+
+
+@pytest.mark.parametrize("stop", ["compose stop importer", "compose kill importer"])
+def test_canceled_job_stays_stopped(shop: Checkout, stop: str) -> None:
+    run(shop, "up -d importer adminer")
+    run(shop, stop)
+    run(shop, "compose stop adminer")
+    assert "not running importer again" in run(shop, "compose restart")
+    assert not shop.service("adminer").get("Stopped")
+
+    run(shop, "up -d")
+    for command in ("env set KEY=second --apply", "rollback", "compose -p shop stop", "compose -p shop start"):
+        assert "importer" not in list_started(shop, command), command
+    assert list_started(shop, "compose start importer") == {"importer"}
+
+
+@pytest.mark.parametrize("stop", ["compose stop", "compose kill", "compose -p shop stop"])
+def test_job_that_an_unnamed_stop_interrupted_starts_again(shop: Checkout, stop: str) -> None:
+    run(shop, "up -d importer")
+    run(shop, "compose stop importer")
+    run(shop, "compose start importer")
+    run(shop, stop)
+    assert "importer" in list_started(shop, "compose start")
+
+
+def test_stop_of_an_earlier_client_cancels_nothing(shop: Checkout) -> None:
+    run(shop, "up -d importer")
+    shop.cluster.post("/shoal/v1/cluster/services/stop", {"Services": ["shop_importer"]})
+    shop.cluster.wait(20)
+    assert "importer" in list_started(shop, "compose start")
+
+
+def test_service_that_would_wait_for_a_canceled_job_stays_stopped(shop: Checkout) -> None:
+    run(shop, "up -d follower")
+    run(shop, "compose stop follower importer")
+    assert "not running follower, importer again" in run(shop, "compose start")
+    assert list_started(shop, "compose start follower") == {"follower", "importer"}
+
+
+def test_dashboards_start_button_skips_jobs(shop: Checkout) -> None:
+    run(shop, "up -d restore")
+    run(shop, "compose -p shop stop")
+    names = ["shop_web", "shop_migrate", "shop_restore"]
+    shop.cluster.post("/shoal/v1/cluster/services/start", {"Services": names, "Named": []})
+    assert [name for name in names if shop.cluster.get(f"/services/{name}").get("Stopped")] == ["shop_restore"]
+
+
+def test_dashboard_edit_reruns_only_enabled_jobs(shop: Checkout) -> None:
+    run(shop, "up -d restore importer")
+    run(shop, "compose stop importer")
+    stored = shop.cluster.get(f"{STACK_PATH}/variables/values?files=1&revision={shop.revision()}")
+    shop.write({"edited.json": json.dumps(stored["Editable"]["Project"])})
+    deployment = read_compose_project(str(shop.directory / "edited.json"), "shop", (), stored)
+
+    before = {task.id for task in shop.cluster.world.view.all(Task)}
+    shop.cluster.post(STACK_PATH, msgspec.to_builtins(deployment))
+    shop.cluster.wait(30)
+    added = {task.service_id for task in shop.cluster.world.view.all(Task) if task.id not in before}
+    assert added == {shop.service("migrate")["ID"], shop.service("warm")["ID"]}
+    assert latest_status(shop) == "succeeded"
+
+
+def test_stack_without_recorded_profiles_names_the_remedy(shop: Checkout) -> None:
+    edit_stack(shop, enabled_services=None, projects=[])
+    output = run(shop, "compose -p shop restart")
+    assert "not running warm again: the stack's profiles are unknown until one `shoal up` records them" in output
+    assert list_started(shop, "compose -p shop restart") == {"migrate"}
+    run(shop, "up -d")
+    assert list_started(shop, "compose -p shop restart") == {"migrate", "warm"}
+
+
+def test_client_skips_finished_jobs_for_an_older_manager(shop: Checkout) -> None:
+    run(shop, "up -d restore")
+    with patch("cli.stack.service_selection.fetch_skipped_jobs", return_value=None):
+        assert "not running restore again" in run(shop, "compose restart")
+        assert list_started(shop, "compose -p shop restart") == {"migrate", "warm"}
+
+
+def test_start_on_a_development_node_skips_an_optional_finished_dependency(laptop: Checkout) -> None:
+    web = "{image: app, restart: always, depends_on: {restore: {condition: service_started, required: false}}}"
+    laptop.write({"compose.yaml": f"services: {{web: {web}, restore: {{image: migrate, profiles: [tools]}}}}"})
+    run(laptop, "up -d --profile tools")
+    run(laptop, "compose stop")
+    with patch("cli.commands.compose.services.is_development_node", return_value=True):
+        assert list_started(laptop, "compose start web") == {"web"}
