@@ -11,9 +11,9 @@ back to the last good task's. Detaching dissolves the series, so that none of it
 **`volume prune`** keeps attached volumes. Without -a, it also keeps the data that a rollback or a returning service would get back.
 
 **`down -v` with files** sends a `VolumeScope`. It deletes the named volumes that the files' enabled services mount, unless a service
-that Compose would leave mounts them too. One of an inactive profile does not count once it has exited, and one of another project
-counts even with --remove-orphans. It also deletes, like `rm -v`, the anonymous volumes that are attached to the current slots
-of the enabled services, on each slot's latest node. Orphans keep theirs even with --remove-orphans.
+that Compose would leave mounts them too. One of an inactive profile does not count if it has exited and an enabled service writes
+to the volume. One of another project counts even with --remove-orphans. It also deletes, like `rm -v`, the anonymous volumes that
+are attached to the current slots of the enabled services, on each slot's latest node. Orphans keep theirs even with --remove-orphans.
 If the files fail to load, so does the command.
 
 **Without files**, as from older clients, the deployed stack's named volumes and all of its anonymous ones are deleted. In both cases,
@@ -66,6 +66,7 @@ class NamedVolume(NamedTuple):
     is_project_path: bool = False
     is_needed: bool = False  # by a service or another stack that stays
     exited_services: Sequence[str] = ()
+    writers: Sequence[str] = ()  # the deployed services whose mount is not read-only
 
 
 class SlotVolume(NamedTuple):
@@ -91,7 +92,8 @@ def _protects_volume(service: str, volume: NamedVolume, scope: VolumeScope) -> b
     if service in scope.services:
         return False
     if service in scope.inactive_services:
-        return service not in volume.exited_services
+        is_written = any(writer in scope.services for writer in volume.writers)
+        return service not in volume.exited_services or not is_written
     return service in scope.other_services or not scope.removes_orphans
 
 

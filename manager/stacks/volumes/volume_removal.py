@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from common.compose.names import STACK_LABEL, StackContext, is_external_resource
-from common.model import Node, Service, Task, TaskSpec, TaskState, Volume, VolumeSpec
+from common.model import ContainerSpec, Node, Service, Task, TaskSpec, TaskState, Volume, VolumeSpec
 from common.project_paths import path_of_volume
 from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_labels, service_anonymous_volume_pattern
+from common.specs.volume_names import matches_mount_source
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
 from manager.loops.services.stopped import has_exited
 from manager.stacks.plans.volumes import stack_volume_names
@@ -53,10 +54,17 @@ def describe_named_volumes(
             name,
             services=[service.spec.name for service in users],
             exited_services=[service.spec.name for service in users if has_exited(view, service)],
+            writers=[service.spec.name for service in users if _can_write(service, name)],
             is_external=name in external,
             is_project_path=path_of_volume(stack, name) is not None,
             is_needed=bool(find_remaining_references(view, name, stack, kept)),
         )
+
+
+def _can_write(service: Service, volume: str) -> bool:
+    container = service.spec.task_template.container_spec or ContainerSpec()
+    writable = (mount for mount in container.mounts if mount.type == "volume" and not mount.read_only)
+    return any(matches_mount_source(mount.source, volume) for mount in writable)
 
 
 def find_deployed_volumes(view: StoreView, stack: str) -> set[str]:

@@ -206,6 +206,19 @@ def test_finished_job_does_not_protect_an_enabled_services_volume(shop: Checkout
     assert "volume shop_rows" in run(shop, "down -v")
 
 
+@pytest.mark.parametrize("before", ["compose stop", "compose rm -fs db"])
+def test_finished_job_protects_a_volume_that_enabled_services_only_read(laptop: Checkout, before: str) -> None:
+    services = """
+      db: {image: postgres, volumes: ['rows:/rows', 'dumps:/dumps:ro']}
+      dump: {image: migrate, profiles: [tools], volumes: ['dumps:/dumps']}"""
+    laptop.write({"compose.yaml": f"services:{services}\nvolumes: {{rows: , dumps: }}"})
+    run(laptop, "up -d db dump")
+    run(laptop, before)
+    output = run(laptop, "down -v")
+    assert "volume shop_rows" in output
+    assert "volume shop_dumps" not in output
+
+
 @pytest.mark.parametrize("removal", ["down -v", "compose rm -fsv"])
 def test_unselected_service_inherits_its_volumes_until_down_selects_it(shop: Checkout, removal: str) -> None:
     run(shop, "up -d reports")
