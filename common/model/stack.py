@@ -214,12 +214,27 @@ class ServiceProgress(Spec, frozen=True, kw_only=True):
     kept_values: bool = False
 
 
+class ServiceFile(Spec, frozen=True, kw_only=True):
+    """Records a service's own version of a secret or config (manager/stacks/service_files.py).
+
+    `content` references stored data, and is "" for an external object. `template` is encrypted.
+    """
+
+    service: str
+    section: str
+    key: str
+    definition: dict[str, Any] = {}
+    content: str = ""
+    template: bytes = b""
+
+
 class Revision(Spec, frozen=True, kw_only=True):
     """Records one deploy. `contents` references stored secret and config data. `note` names the source of a non-file deploy.
 
     `templates` holds those of the deployment, encrypted. `variables` names the stored variables that the revision applied or restored.
 
-    `service_sources` overrides `source` for the services that run another commit, as after a partial deploy.
+    `service_sources` overrides `source` for the services that run another commit, as after a partial deploy. `service_files`
+    does the same for secrets and configs.
 
     `hostnames` lists the names that need ACME certificates. Earlier releases did not record them.
 
@@ -247,6 +262,7 @@ class Revision(Spec, frozen=True, kw_only=True):
     variables: list[str] = []
     origin: ProjectOrigin | None = None
     service_sources: dict[str, RevisionSource | None] = {}
+    service_files: list[ServiceFile] = []
 
 
 class GitOpsSource(Spec, frozen=True, kw_only=True):

@@ -38,6 +38,7 @@ class RevisionJson(TypedDict):
     Images: NotRequired[dict[str, PinnedImageJson]]
     BuildInputs: NotRequired[dict[str, str]]
     Contents: NotRequired[dict[str, str]]
+    ServiceContents: NotRequired[dict[str, dict[str, str]]]  # by service, if it has another version; "" if external
     By: NotRequired[str]
     At: Timestamp
     Note: NotRequired[str]

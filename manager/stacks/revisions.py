@@ -22,9 +22,11 @@ from common.model.stack import (
     SUCCEEDED,
     SUPERSEDED,
     RevisionSource,
+    ServiceFile,
     VariableTemplate,
 )
 from common.text.commits import MAX_SUBJECT_LENGTH
+from manager.stacks.service_files import FileUse, FileVersion, ServiceFiles, select_exceptions
 from manager.state.stacks.revision_contents import content_hmac, stack_content_seal_id
 from manager.state.vault import Vault
 from manager.store.base import StoreView
@@ -39,20 +41,28 @@ def find_stack(view: StoreView, name: str) -> Stack | None:
 
 
 def append_stack_revision(
-    view: StoreView, stack: Stack, deployment: Deployment, vault: Vault, note: str, hostnames: Iterable[str]
+    view: StoreView,
+    stack: Stack,
+    deployment: Deployment,
+    vault: Vault,
+    note: str,
+    hostnames: Iterable[str],
+    files: ServiceFiles,
 ) -> Stack:
-    """Return `stack` with the deployment appended as a new revision.
+    """Return `stack` with the deployment appended as a new revision. `files` overrides its secrets and configs for some services.
 
     If the current revision is identical, it stays current, and the deploy retries whatever it has not reached.
     """
     current = stack.current_revision
     keys = {path: content_hmac(vault.active_cluster_key, stack, data) for path, data in deployment.contents.items()}
     images = {name: _pinned_image(current, deployment, name) for name in deployment.project.get("services", {})}
+    files = select_exceptions(deployment, files)
     revision = Revision(
         number=current.number + 1,
         project=deployment.project,
         images={name: image for name, image in images.items() if image.digest},
         contents=keys,
+        service_files=_seal_service_files(stack, files, vault),
         templates=_seal_templates(stack, deployment, vault),
         author=deployment.author,
         at=view.now,
@@ -64,7 +74,7 @@ def append_stack_revision(
     revision = replace(revision, build_inputs=_build_inputs(current, revision, deployment))
     if current.number and _without_metadata(current) == _without_metadata(revision):
         if revision.templates:  # other variables can produce the same project
-            current = replace(current, templates=revision.templates)
+            current = replace(current, templates=revision.templates, service_files=revision.service_files)
             stack = replace(stack, revisions=[*stack.revisions[:-1], current])
         if current.build_inputs != revision.build_inputs:  # other inputs produced the same images
             stack = replace(
@@ -72,12 +82,44 @@ def append_stack_revision(
             )
         is_whole_project = not deployment.only or {*deployment.only} == {*images}
         return _with_committed_source(stack, revision.source) if is_whole_project else stack
-    new = {key: deployment.contents[path] for path, key in keys.items() if key not in stack.contents}
-    contents = {
-        **stack.contents,
-        **{key: vault.seal(stack_content_seal_id(stack, key), data) for key, data in new.items()},
-    }
+
+    contents = {**stack.contents}
+    for data in (*deployment.contents.values(), *(version.content for version in files.values())):
+        if data is not None and (key := content_hmac(vault.active_cluster_key, stack, data)) not in contents:
+            contents[key] = vault.seal(stack_content_seal_id(stack, key), data)
     return _trim_history(replace(stack, revisions=[*stack.revisions, revision], contents=contents))
+
+
+def _seal_service_files(stack: Stack, files: ServiceFiles, vault: Vault) -> list[ServiceFile]:
+    current = stack.current_revision.service_files
+    records = []
+    for use, version in files.items():
+        record = ServiceFile(service=use.service, section=use.section, key=use.key, definition=version.definition)
+        if version.content is not None:
+            record = replace(record, content=content_hmac(vault.active_cluster_key, stack, version.content))
+        if version.template is not None:
+            # An unchanged deploy must write nothing.
+            same = (each.template for each in current if _unseal_file_template(stack, each, vault) == version.template)
+            sealed = next(same, b"") or vault.seal(stack.id, msgspec.json.encode(version.template))
+            record = replace(record, template=sealed)
+        records.append(record)
+    return records
+
+
+def read_service_files(stack: Stack, revision: Revision, vault: Vault) -> dict[FileUse, FileVersion]:
+    """Return the versions of secrets and configs that services have in place of the revision's project's."""
+    files = {}
+    for file in revision.service_files:
+        content = _unseal_content(stack, file.content, vault) if file.content else None
+        template = _unseal_file_template(stack, file, vault)
+        files[FileUse(file.service, file.section, file.key)] = FileVersion(file.definition, content, template)
+    return files
+
+
+def _unseal_file_template(stack: Stack, file: ServiceFile, vault: Vault) -> VariableTemplate | None:
+    if not file.template:
+        return None
+    return msgspec.json.decode(vault.unseal(stack.id, file.template), type=VariableTemplate)
 
 
 def record_service_sources(
@@ -119,6 +161,7 @@ def _trim_history(stack: Stack) -> Stack:
     """
     while True:
         used = {key for revision in stack.revisions for key in revision.contents.values()}
+        used |= {file.content for revision in stack.revisions for file in revision.service_files}
         stack = replace(stack, contents={key: data for key, data in stack.contents.items() if key in used})
         fits = len(stack.revisions) <= MAX_REVISIONS and len(msgspec.msgpack.encode(stack)) <= MAX_REVISIONS_SIZE
         if fits or len(stack.revisions) == 1:
@@ -233,7 +276,8 @@ def untracked_services(view: StoreView, stack: Stack) -> set[str]:
 
 def _without_metadata(revision: Revision) -> Revision:
     digests = {name: PinnedImage(digest=image.digest) for name, image in revision.images.items()}
-    return Revision(number=0, project=revision.project, images=digests, contents=revision.contents)
+    files = [replace(file, template=b"") for file in revision.service_files]
+    return Revision(number=0, project=revision.project, images=digests, contents=revision.contents, service_files=files)
 
 
 def _build_inputs(current: Revision, new: Revision, deployment: Deployment) -> dict[str, str]:

@@ -162,4 +162,8 @@ def _revision_lines(revision: RevisionJson) -> list[str]:
     for path, digest in (revision.get("Contents") or {}).items():
         section, _, key = path.partition(".")
         project[section][key] = {**project[section][key], "content": f"<{digest[:12]}>"}
+    for path, digests in revision.get("ServiceContents", {}).items():
+        section, _, key = path.partition(".")
+        own = {f"content for {service}": f"<{digest[:12] or 'external'}>" for service, digest in digests.items()}
+        project[section][key] = {**project[section][key], **own}
     return str(yaml.safe_dump(project, allow_unicode=True)).splitlines()

@@ -46,6 +46,7 @@ from manager.stacks.compose_import.planning import (
 )
 from manager.stacks.deploys.apply_variables import plan_apply_variables
 from manager.stacks.deploys.capacity import add_capacity_errors_to_plan
+from manager.stacks.deploys.mounted_files import keep_unedited_files, with_service_files
 from manager.stacks.deploys.no_start import without_starting_services
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.deploys.ports import check_port_conflicts
@@ -204,6 +205,7 @@ class StacksApi(Endpoints):
                     view, prepared._replace(deployment=deployment), self._context.vault, is_dry_run=is_plan
                 )
             complete = keep_orphaned_services(view, prepared._replace(deployment=deployment))
+            complete = keep_unedited_files(view, complete, self._context.vault)
             planned = plan_deploy(view, complete, self._context.vault)
             planned = with_following_note(view, planned, "deploy", "push the same files")
             if deployment.origin is None:
@@ -256,6 +258,7 @@ class StacksApi(Endpoints):
             revision = get_stack_revision(stack, number)
             variables = RollbackVariables(view, stack, revision, self._context.vault, author)
             prepared = prepare_deployment(name, variables.deployment)._replace(spared=untracked_services(view, stack))
+            prepared = with_service_files(prepared, variables.files)
             live_specs = variables.find_live_specs() if to is None else {}
             note = f"{ROLLBACK_NOTE_PREFIX}{number}"
             planned = plan_deploy(

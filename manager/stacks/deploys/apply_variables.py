@@ -16,6 +16,7 @@ from common.model import Deployment, Service, ServiceSpec, Stack
 from common.model.stack import ROLLED_BACK
 from common.model.variables import VariablesUpdate
 from manager.stacks.deploys.live_specs import patch_live_specs
+from manager.stacks.deploys.mounted_files import with_service_files
 from manager.stacks.deploys.no_start import without_starting_services
 from manager.stacks.deploys.partial_deploy import find_running_deployments, find_services_using, merge_deployments
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
@@ -23,6 +24,7 @@ from manager.stacks.history.serving import find_running_source
 from manager.stacks.plans.plan import DeployPlan
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import find_stack
+from manager.stacks.service_files import FileUse, FileVersion, list_file_versions, select_exceptions
 from manager.stacks.variables.unused_variables import find_unused_variables
 from manager.stacks.variables.variable_scope import find_variable_scope, with_current_scope
 from manager.stacks.variables.variable_set import VariableSet
@@ -97,6 +99,7 @@ def plan_apply_variables(
 
     deployment = Deployment(project={"services": {}}, author=author, keep_networks=True, origin=stack.origin)
     live_specs: dict[str, ServiceSpec] = {}
+    files: dict[FileUse, FileVersion] = {}
     names: list[str] = []
     scope = find_variable_scope(view, name, vault)
     for running in _require_running_deployments(view, stack, vault):
@@ -105,6 +108,7 @@ def plan_apply_variables(
         deployment = merge_deployments(deployment, [changed.deployment])
         deployment = replace(deployment, only=sorted([*deployment.only, *changed.services]))
         live_specs |= patch_live_specs(view, name, replace(running, only=changed.services), changed.deployment)
+        files |= list_file_versions(changed.deployment, changed.services)
         names = sorted({*names, *changed.names})
 
     notes = find_unused_variables(deployment, variables).describe()
@@ -118,6 +122,7 @@ def plan_apply_variables(
     source = find_running_source(view, stack, deployment.only)
     notes += _describe_pending_variables(names, update, before, variables)
     prepared = prepare_deployment(name, replace(deployment, source=source, notes=notes))
+    prepared = with_service_files(prepared, select_exceptions(deployment, files))
     note = f"variables {summarize_names(names)}"
     planned = plan_deploy(view, prepared, vault, note=note, keeps_release=True, live_specs=live_specs)
     planned = without_starting_services(view, planned, _is_stopped)

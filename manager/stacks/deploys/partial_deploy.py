@@ -15,7 +15,9 @@ from common.errors import Conflict, InvalidArgument
 from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.stacks.revisions import deployment_from_revision, find_stack
+from manager.stacks.revisions import deployment_from_revision, find_stack, read_service_files
+from manager.stacks.rollbacks.separate_files import SeparateFiles
+from manager.stacks.service_files import ServiceFiles, list_file_versions, split_by_files
 from manager.stacks.variables.rotated_values import with_kept_values
 from manager.state.progress_lookup import find_running_revision
 from manager.state.vault import Vault
@@ -75,20 +77,27 @@ def keep_inactive_services(view: StoreView, prepared: PreparedDeployment) -> Pre
     return prepared._replace(spared={*prepared.spared, *(inactive & existing)})
 
 
-def merge_with_running_services(view: StoreView, stack: Stack, partial: Deployment, vault: Vault) -> Deployment:
-    """Complete a partial deployment with the definitions that the other services actually run, to form the next revision."""
+def merge_with_running_services(
+    view: StoreView, stack: Stack, partial: Deployment, vault: Vault
+) -> tuple[Deployment, ServiceFiles]:
+    """Complete a partial deployment with the definitions that the other services actually run, to form the next revision.
+
+    Also return the versions of the secrets and configs that those services have.
+    """
     inactive = {*partial.inactive}
     others = (
         key for key in stack.current_revision.project.get("services", {}) if key not in partial.project["services"]
     )
     keys = [key for key in others if partial.only or key in inactive]
-    return merge_deployments(partial, find_running_deployments(view, stack, keys, vault))
+    running = find_running_deployments(view, stack, keys, vault)
+    files = {use: version for each in running for use, version in list_file_versions(each, each.only).items()}
+    return merge_deployments(partial, running), files
 
 
 def find_running_deployments(view: StoreView, stack: Stack, keys: Iterable[str], vault: Vault) -> list[Deployment]:
     """Return the deployments that these services run, starting with the current revision's. A rolled back service runs an earlier one.
 
-    Each lists its services in `only`, and has the templates of just the objects that they use.
+    Each lists its services in `only`, and has their versions of secrets and configs, and the templates of just the objects that they use.
     """
     sources: dict[int, set[str]] = {}  # the services to take from each revision
     for key in keys:
@@ -97,20 +106,27 @@ def find_running_deployments(view: StoreView, stack: Stack, keys: Iterable[str],
 
     current = deployment_from_revision(stack, stack.current_revision, vault, "")
     rotated = {key for key, progress in stack.current_revision.progress.items() if progress.kept_values}
-    running = [_for_services(current, sources.get(stack.current_revision.number, ()))]
+    current_files = read_service_files(stack, stack.current_revision, vault)
+    running = _split_services(current, sources.get(stack.current_revision.number, ()), current_files)
     for revision in reversed(stack.revisions[:-1]):
         if members := sources.get(revision.number):
             source = deployment_from_revision(stack, revision, vault, "")
+            files = read_service_files(stack, revision, vault)
             if members & rotated:
-                running.append(_for_services(with_kept_values(source, current), members & rotated))
+                separate = SeparateFiles(source, files, current, current_files)
+                kept, kept_files = separate.join(with_kept_values(separate.target, separate.current))
+                running += _split_services(kept, members & rotated, kept_files)
             if members - rotated:
-                running.append(_for_services(source, members - rotated))
-    return running
+                running += _split_services(source, members - rotated, files)
+    return [running[0], *(each for each in running[1:] if each.only)]
 
 
-def _for_services(source: Deployment, keys: Collection[str]) -> Deployment:
-    used = _add_services(Deployment(project={"services": {}}), source, keys)
-    return replace(source, only=sorted(keys), templates=used.templates)
+def _split_services(source: Deployment, keys: Collection[str], files: ServiceFiles) -> list[Deployment]:
+    parts = []
+    for part in split_by_files(source, keys, files):
+        used = _add_services(Deployment(project={"services": {}}), part, part.only)
+        parts.append(replace(part, templates=used.templates))
+    return parts
 
 
 def merge_deployments(partial: Deployment, sources: Iterable[Deployment]) -> Deployment:
@@ -133,7 +149,7 @@ def _add_services(partial: Deployment, source: Deployment, keys: Collection[str]
         project=project,
         images={**_select_keys(source.images, others), **partial.images},
         build_inputs={**_select_keys(source.build_inputs, build_input_keys(others)), **partial.build_inputs},
-        contents=_select_keys({**source.contents, **partial.contents}, _content_keys(project)),
+        contents=_select_keys({**_select_keys(source.contents, added), **partial.contents}, _content_keys(project)),
     )
 
 

@@ -19,6 +19,7 @@ from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.loops.tasks.reaper import service_removal_changes
 from manager.stacks.checkouts.project_directories import keep_foreign_services, record_project_directory
 from manager.stacks.deploys.initial_progress import close_replaced_progress, start_progress
+from manager.stacks.deploys.mounted_files import find_file_object, plan_mounted_file, with_file_id
 from manager.stacks.deploys.partial_deploy import (
     keep_inactive_services,
     merge_with_running_services,
@@ -43,7 +44,7 @@ from manager.stacks.paths.project_paths import nest_project_volumes
 from manager.stacks.plans.object_plan import ObjectDeployPlan
 from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.stacks.plans.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
-from manager.stacks.plans.translate import PreparedDeployment
+from manager.stacks.plans.translate import MountedFile, PreparedDeployment
 from manager.stacks.plans.volumes import plan_new_volumes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
@@ -219,10 +220,12 @@ def _append_revision(view: StoreView, stack: Stack, prepared: PreparedDeployment
     note = note or (STACK_DEPLOY_NOTE if deployment.keep_networks else "")
     specs = (replace(spec, traefik=True) for spec in prepared.services.values())
     hostnames = [*acme_hostnames(route for spec in specs for route in explicit_web_routes(spec))]
+    files = {file.use: file.version for file in prepared.mounted_files if file.use.service in prepared.services}
     if deployment.only or deployment.inactive:
-        deployment = merge_with_running_services(view, stack, deployment, vault)
+        deployment, kept_files = merge_with_running_services(view, stack, deployment, vault)
+        files.update(kept_files)
         hostnames += stack.current_revision.hostnames
-    revised = append_stack_revision(view, stack, deployment, vault, note, hostnames)
+    revised = append_stack_revision(view, stack, deployment, vault, note, hostnames, files)
     return record_project_directory(revised, prepared.deployment)
 
 
@@ -269,7 +272,7 @@ class _DeployPlanner:
         skipped_jobs: Collection[str] = (),
         live: Collection[str] = (),
     ) -> None:
-        name, deployment, translated, services, spared = prepared
+        name, deployment, translated, services, spared, mounted_files = prepared
         self.changes: list[Change] = []
         self.steps: list[DeployPlanStep] = []
         self.warnings: list[str] = []
@@ -296,7 +299,8 @@ class _DeployPlanner:
         for section, requests in (("secrets", translated.secrets), ("configs", translated.configs)):
             for key, request in requests.items():
                 self._plan_secret_or_config(section, key, request)
-        self._plan_services(services, spared)
+        self._file_requests = {"secrets": [*translated.secrets.values()], "configs": [*translated.configs.values()]}
+        self._plan_services(self._plan_mounted_files(services, mounted_files), spared)
         if not self.errors:
             check_planned_task_count(view, self.planned_view, name)
         self._finish_network_replacements()
@@ -308,8 +312,8 @@ class _DeployPlanner:
         if deployment.only or spared:
             return
         self._remove_orphans(Network, translated.networks.values())
-        self._remove_orphans(Secret, translated.secrets.values())
-        self._remove_orphans(Config, translated.configs.values())
+        self._remove_orphans(Secret, self._file_requests["secrets"])
+        self._remove_orphans(Config, self._file_requests["configs"])
 
     def _finish_network_replacements(self) -> None:
         if not self.errors:  # otherwise, a service of the deploy may still name the old network
@@ -356,6 +360,29 @@ class _DeployPlanner:
             data,
             self._new_id(),
         )
+
+    def _plan_mounted_files(
+        self, specs: dict[str, ServiceSpec], files: Iterable[MountedFile]
+    ) -> dict[str, ServiceSpec]:
+        """Find or create an object for each file, and return the specs with references to those."""
+        specs = {**specs}
+        created: list[str] = []
+        for file in files:
+            key, section, _ = file.use
+            if file.request is None or key not in specs:
+                continue
+
+            kind = secret_and_config_kinds(self._vault)[section]
+            if not find_file_object(self.planned_view, kind, file, specs[key].name, created):
+                created.append(self._new_id())
+                taken = {request["Name"].lower() for request in self._file_requests[section]}
+                arguments = (self.planned_view, kind, self._stack_name, file, taken, created[-1])
+                self._plan_object(file.use.where, plan_mounted_file, *arguments)
+
+            self._file_requests[section].append(file.request)
+            if id := find_file_object(self.planned_view, kind, file, specs[key].name, created):
+                specs[key] = with_file_id(specs[key], section, file.request["Name"], id)
+        return specs
 
     def _plan_services(self, specs: dict[str, ServiceSpec], spared: Collection[str]) -> None:
         current = {

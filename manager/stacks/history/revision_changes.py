@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from common.compose.spelling import with_current_key_names
+from common.compose.used_resources import find_used_resources
 from common.model import Revision
 from common.text.name_lists import format_name_list
 
@@ -27,7 +28,7 @@ def describe_revision_changes(old: Revision, new: Revision) -> list[str]:
             settings = [name for name in _changed_settings(before[key], after[key]) if name != "image"]
             if section == "services":
                 settings = [*_describe_image_change(old, new, key), *settings]
-            elif old.contents.get(f"{section}.{key}") != new.contents.get(f"{section}.{key}"):
+            elif _has_other_content(old, new, section, key):
                 settings.insert(0, "content")
             if settings:
                 lines.append(f"{key if section == 'services' else f'{kind} {key}'}: {_join_names(settings)}")
@@ -35,6 +36,21 @@ def describe_revision_changes(old: Revision, new: Revision) -> list[str]:
             if keys:
                 lines.append(f"{verb} {section if len(keys) > 1 else kind} {_join_names(sorted(keys))}")
     return lines
+
+
+def _has_other_content(old: Revision, new: Revision, section: str, key: str) -> bool:
+    """Services can have different versions, so compare those of each service that uses the file in both revisions."""
+    if not old.service_files and not new.service_files:
+        return old.contents.get(f"{section}.{key}") != new.contents.get(f"{section}.{key}")
+    before = _list_service_contents(old, section, key)
+    after = _list_service_contents(new, section, key)
+    return any(before[service] != after[service] for service in before.keys() & after.keys())
+
+
+def _list_service_contents(revision: Revision, section: str, key: str) -> dict[str, str]:
+    users = (name for name, each in revision.project["services"].items() if key in find_used_resources([each], section))
+    own = {file.service: file.content for file in revision.service_files if (file.section, file.key) == (section, key)}
+    return dict.fromkeys(users, revision.contents.get(f"{section}.{key}", "")) | own
 
 
 def _changed_settings(old: Mapping[str, Any], new: Mapping[str, Any]) -> Iterator[str]:

@@ -19,7 +19,9 @@ from manager.stacks.deploys.live_specs import patch_live_specs
 from manager.stacks.deploys.partial_deploy import find_running_deployments
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlan
-from manager.stacks.revisions import deployment_from_revision
+from manager.stacks.revisions import deployment_from_revision, read_service_files
+from manager.stacks.rollbacks.separate_files import SeparateFiles, without_service_suffix
+from manager.stacks.service_files import split_by_files
 from manager.stacks.variables.rotated_values import (
     describe_restored_values,
     find_rotations,
@@ -33,7 +35,7 @@ from manager.store.base import StoreView
 
 
 class RollbackVariables:
-    """Provides the `deployment` that rolls a stack back to `target`, and completes its plan."""
+    """Provides the `deployment` and the services' own `files` that roll a stack back to `target`, and completes its plan."""
 
     def __init__(self, view: StoreView, stack: Stack, target: Revision, vault: Vault, author: str) -> None:
         self._view = view
@@ -42,25 +44,34 @@ class RollbackVariables:
         self._number = target.number
         self._deployed_at = target.at
         self._stored = read_stored_variables(view, stack.spec.name, vault)
-        self._target = deployment_from_revision(stack, target, vault, author)
-        self._current = deployment_from_revision(stack, stack.current_revision, vault, author)
+        self._separate = SeparateFiles(
+            deployment_from_revision(stack, target, vault, author),
+            read_service_files(stack, target, vault),
+            deployment_from_revision(stack, stack.current_revision, vault, author),
+            read_service_files(stack, stack.current_revision, vault),
+        )
+        self._target = self._separate.target
+        self._current = self._separate.current
         self._deployed = self._find_deployed_values()
 
         self._is_undo = self._differs_only_in_variables()
-        self.deployment = self._target
+        self._result = self._target
         if not self._is_undo:
-            self.deployment = with_rotated_values(self._target, self._current, self._find_kept_values())
-        if not _has_same_code(self.deployment, self._current):
-            self.deployment = with_untracked_secrets(self.deployment, self._current)
+            self._result = with_rotated_values(self._target, self._current, self._find_kept_values())
+        if not _has_same_code(self._result, self._current):
+            self._result = with_untracked_secrets(self._result, self._current)
+        self.deployment, self.files = self._separate.join(self._result)
 
     def find_live_specs(self) -> dict[str, ServiceSpec]:
         """If the rollback only undoes `env apply`, return the live specs with the earlier values, so that it changes nothing else."""
         if not self._is_undo or not self._stack.current_revision.variables:
             return {}
+        target, files = self._separate.join(self._target)
         specs: dict[str, ServiceSpec] = {}
         for running in find_running_deployments(self._view, self._stack, self._target.project["services"], self._vault):
             keys = [key for key in running.only if _image_of(running, key) == _image_of(self._target, key)]
-            specs |= patch_live_specs(self._view, self._stack.spec.name, replace(running, only=keys), self._target)
+            for part in split_by_files(target, keys, files):
+                specs |= patch_live_specs(self._view, self._stack.spec.name, replace(running, only=part.only), part)
         return specs
 
     def _find_deployed_values(self) -> dict[str, str]:
@@ -104,7 +115,7 @@ class RollbackVariables:
             changes = [*record_variables(changes, names), *storing]
             plan = replace(plan, restored_variables=names)
 
-        used = _collect(self.deployment, find_used_values)
+        used = _collect(self._result, find_used_values)
         if kept := sorted(find_differences(_collect(self._target, find_used_values), used)):
             notes.append(f"Stored variables keep their current values: {', '.join(kept)}")
         if newer := [key for key, value in _with_plain_keys(stored).items() if used.get(key, value) != value]:
@@ -116,19 +127,22 @@ class RollbackVariables:
         return rollback._replace(plan=plan, changes=changes)
 
     def _find_kept_secrets(self) -> list[str]:
-        untracked = (where for where, template in self.deployment.templates.items() if template.untracked)
-        return [where for where in untracked if self.deployment.contents.get(where) != self._target.contents.get(where)]
+        untracked = (where for where, template in self._result.templates.items() if template.untracked)
+        kept = (where for where in untracked if self._result.contents.get(where) != self._target.contents.get(where))
+        return [*dict.fromkeys(map(without_service_suffix, kept))]
 
     def _find_restored_values(self, plan: DeployPlan, stored: Mapping[str, str]) -> set[str]:
         """Return the secrets and the variables that change to anything but their stored value."""
-        templates = self.deployment.templates
+        templates = self._result.templates
         values = _with_plain_keys(stored)
         rotations = find_rotations(templates.values(), _collect(self._current, find_used_values))
         names = {rotation.key for rotation in rotations if rotation.old != values.get(rotation.key)}
-        for step in plan.steps:
-            is_from_file = step.kind == "secret" and not templates.get(step.key, VariableTemplate()).settings
-            if is_from_file and any(field.name == "content" for field in step.fields):
-                names.add(step.key)
+        replaced = {step.key for step in plan.steps if any(field.name == "content" for field in step.fields)}
+        replaced -= {use.where for use in self.files}
+        for where in replaced | self._separate.find_changed(self.files):
+            is_from_file = not self.deployment.templates.get(where, VariableTemplate()).settings
+            if is_from_file and where.startswith("secrets."):
+                names.add(where)
         return names
 
     def _restore_stored_values(self) -> dict[str, str]:

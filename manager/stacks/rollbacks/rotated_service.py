@@ -12,7 +12,7 @@ from common.errors import Conflict
 from common.model import ContainerSpec, Revision, Service, ServiceSpec, Stack
 from common.model.service import ConfigReference, SecretReference
 from common.model.stack import VariableTemplate
-from manager.stacks.revisions import unseal_templates
+from manager.stacks.revisions import read_service_files, unseal_templates
 from manager.stacks.variables.rotated_values import (
     Rotation,
     carry_rotations,
@@ -70,10 +70,11 @@ class _ValueHistory:
     def __init__(self, stack: Stack, service: Service, vault: Vault) -> None:
         running = find_running_revision(stack, service)
         self._stack = stack.spec.name
-        self._key = f"services.{compose_service_key(service.spec.name, service.spec.labels)}"
-        self._files = dict(_list_secrets_and_configs(stack.spec.name, running))
-        self._running = unseal_templates(stack, running, vault)
-        self._revisions = [unseal_templates(stack, revision, vault) for revision in stack.revisions]
+        key = compose_service_key(service.spec.name, service.spec.labels)
+        self._key = f"services.{key}"
+        self._files = dict(_list_secrets_and_configs(stack.spec.name, running, key))
+        self._running = _read_templates(stack, running, key, vault)
+        self._revisions = [_read_templates(stack, revision, key, vault) for revision in stack.revisions]
         self._templates = [template for each in self._revisions for template in each.values()]
 
     def _collect_values(self, find: Callable[[VariableTemplate], dict[str, str]]) -> dict[str, str]:
@@ -139,10 +140,22 @@ def _with_rotated_settings(
     return kept
 
 
-def _list_secrets_and_configs(stack: str, revision: Revision) -> Iterator[tuple[str, str]]:
+def _read_templates(stack: Stack, revision: Revision, service: str, vault: Vault) -> dict[str, VariableTemplate]:
+    """Return the revision's templates, with those of the service's own secrets and configs."""
+    templates = unseal_templates(stack, revision, vault)
+    for use, version in read_service_files(stack, revision, vault).items():
+        if use.service == service:
+            templates.pop(use.where, None)
+            templates |= {use.where: version.template} if version.template else {}
+    return templates
+
+
+def _list_secrets_and_configs(stack: str, revision: Revision, service: str) -> Iterator[tuple[str, str]]:
     """Yield the key of each one's template, and its name in the cluster."""
+    files = [file for file in revision.service_files if file.service == service]
     for section in ("secrets", "configs"):
-        for key, entry in revision.project.get(section, {}).items():
+        own = {file.key: file.definition for file in files if file.section == section}
+        for key, entry in {**revision.project.get(section, {}), **own}.items():
             yield f"{section}.{key}", entry.get("name") or f"{stack}_{key}"
 
 

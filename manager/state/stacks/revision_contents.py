@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hmac
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from common.model import Stack
+from common.model import Revision, Stack
 from manager.state.vault import Vault
 
 
@@ -33,8 +34,11 @@ def reseal_stack_contents(stack: Stack, vault: Vault, key: bytes) -> Stack:
         contents[names[name]] = vault.seal(stack_content_seal_id(stack, names[name]), plaintext, key)
     if contents == stack.contents:
         return stack
-    revisions = [
-        replace(revision, contents={ref: names[name] for ref, name in revision.contents.items()})
-        for revision in stack.revisions
-    ]
+    revisions = [_rename_contents(revision, names) for revision in stack.revisions]
     return replace(stack, revisions=revisions, contents=contents)
+
+
+def _rename_contents(revision: Revision, names: Mapping[str, str]) -> Revision:
+    contents = {ref: names[name] for ref, name in revision.contents.items()}
+    files = [replace(file, content=file.content and names[file.content]) for file in revision.service_files]
+    return replace(revision, contents=contents, service_files=files)

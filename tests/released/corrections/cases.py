@@ -29,6 +29,8 @@ class Correction(NamedTuple):
 CORRECTIONS = {
     "short-cut": Correction("Silent node", "stopped", "running", scenario=cut_off_site, workers=1),
     "cut-off-run": Correction("Runs without retries", "stopped", "running", scenario=cut_off_scheduled_run, workers=1),
+    "read-only-dump": Correction("Read-only volumes", wrong="empty", right="rows"),
+    "partial-config": Correction("Secrets in rollbacks", wrong="new", right="old"),
     "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),
     "renamed-file": Correction("Renamed default files", wrong="removed", right="deployed"),

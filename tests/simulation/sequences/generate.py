@@ -78,6 +78,7 @@ ACTIONS = {
     "prune": 1,
     "import": 0.3,
     "rotate": 0.6,
+    "split-secret": 0.3,
     "rotate-reference": 0.4,
     "follow-shell-value": 0.3,
 }
@@ -91,6 +92,7 @@ VIRTUAL_ACTIONS = (
     "follow-shell-value",
 )
 NEWER_ACTIONS = (
+    "split-secret",
     "follow-shell-value",
     "rotate-reference",
     "maintenance",

@@ -43,6 +43,28 @@ class RotationSteps:
             user.do_approve()
         self._check_site(earlier.release, f"STORED=rotated{value}")
 
+    def do_split_secret(self) -> None:
+        """Give only the site a new secret, deploy the next release, and return to the revision in which the worker had the old one."""
+        user = self._user
+        user.do_heal()
+        user.do_edit("secret", "next")
+        result = user.shoal("up", "--wait", "--no-deps", user.file.web)
+        require(user.is_acceptable(result), "partial-up-succeeds", result.output)
+        user.do_approve()
+        number = user.checks.revisions()[-1]["Number"]
+        expected = {(each.role, each.secret) for each in user.checks.servers() if each.role != "web"}
+        expected.add(("web", user.file.secret))
+
+        user.do_edit("release", "next")
+        user.do_up()
+        result = user.shoal("rollback", "--to", str(number))
+        require(user.is_acceptable(result), "rollback-succeeds", result.output)
+        user.do_approve()
+        user.checks.eventually(
+            lambda: {(each.role, each.secret) for each in user.checks.servers()} == expected, "rollback-to-is-exact"
+        )
+        user.do_up()
+
     def _site_tasks(self) -> set[str]:
         return {task["ID"] for task in self._user.checks.running_tasks() if role_of(task["Spec"]) == "web"}
 

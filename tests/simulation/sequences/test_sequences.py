@@ -91,6 +91,7 @@ SEQUENCES = {
     "first commit after a value from the shell": "follow-shell-value 1; push",
     "variable after direct changes": "up; scale 3; service-update web env; variable apply 1; rollback; rollback-to 0",
     "variable after a new path was rolled back": "edit migrate none; up; edit uploads path; edit fault db-crash; up; variable apply 1",
+    "rollback to two versions of a secret": "split-secret; rollback; rollback",
     "rotations": "rotate failure 1; rotate success 2; rotate canary 3",
     "rotations with shared files": "edit uploads path; rotate failure 1; rotate canary 2; checkouts none followed 3",
     "imports": "edit fault web-crash; import 1 none 0; edit fault web-slow; import 1 INT 4; import 2 KILL 4; heal",
@@ -322,6 +323,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "rollback-runs-no-migration",
         "rollback past a migration",
         (planner, "find_migrations", lambda *_: set()),
+    ),
+    "partial revision has one version of a secret": (
+        "rollback-to-is-exact",
+        "rollback to two versions of a secret",
+        (partial_deploy, "list_file_versions", lambda deployment, services: {}),
     ),
     "partial revision keeps a failed definition": (
         "rollback-picks-last-good",

@@ -252,7 +252,8 @@ class StackUser:
             self._check_push(result)
 
     def do_rollback(self) -> None:
-        contents = {each["Number"]: (each["Project"], each.get("Contents")) for each in self.checks.revisions()}
+        fields = ("Project", "Contents", "ServiceContents")
+        contents = {each["Number"]: [*map(each.get, fields)] for each in self.checks.revisions()}
         current = contents[max(contents)] if contents else None
         candidates = [number for number in self.checks.verified if contents.get(number) not in (None, current)]
         migrations = self._migration_tasks()

@@ -66,7 +66,7 @@ ADDED_KEYS = {
     notifications.ReceiverJson: {"Server", "Trouble", "Faults"},
     Plan: {"HasVolumeScope", "Variables"},
     registry.RegistryAccountJson: {"Trouble"},
-    stacks.RevisionJson: {"Message", "Changes"},
+    stacks.RevisionJson: {"Message", "Changes", "ServiceContents"},
     users.UserJson: {"TokenUntil", "CertificateUntil"},
 }
 # The Struct would omit the default value of these keys, but they never have it.

@@ -30,6 +30,7 @@ from common.model import (
     WebConfig,
 )
 from common.model.node import NodeStatus
+from common.model.stack import ServiceFile
 from common.protocol.cluster_backup import unpack_backup
 from manager.auth.ca import authority, tokens
 from manager.loops.base import Requeue
@@ -59,7 +60,8 @@ async def server() -> AsyncIterator[Manager]:
         bare = Stack(id="shop", spec=StackSpec(name="shop"))
         name = revision_contents.content_hmac(OLD_KEY, bare, b"hush")
         sealed = {name: vault.seal(revision_contents.stack_content_seal_id(bare, name), b"hush")}
-        revision = Revision(number=1, contents={"secrets.key": name})
+        own = ServiceFile(service="web", section="secrets", key="key", content=name, template=vault.seal("shop", b"{}"))
+        revision = Revision(number=1, contents={"secrets.key": name}, service_files=[own])
         vault.add_keys(NEW_KEY)
         web = WebConfig(sealed_account_key=vault.seal("web/account", b"acme"), sealed_dns=vault.seal("web/dns", b"dns"))
         rotating = replace(instance.cluster, next_key=cluster_key_digest(NEW_KEY), web=web)
@@ -150,6 +152,8 @@ async def test_all_data_is_reencrypted_once_all_managers_have_the_new_key(server
         == revision_contents.content_hmac(NEW_KEY, stack, b"hush")
     )
     assert new.unseal(revision_contents.stack_content_seal_id(stack, name), stack.contents[name]) == b"hush"
+    (own,) = stack.current_revision.service_files
+    assert (own.content, new.unseal("shop", own.template)) == (name, b"{}")
     with pytest.raises(Unavailable):
         authority.unseal_root_key(cluster.root_ca, old)
 
