@@ -12,6 +12,7 @@ test("only findings determine whether a service needs attention", () => {
   expect(serviceHealth(service("well", 2), [finding("error")])).toMatchObject(failing);
   expect(serviceHealth(service("failed", 1), [finding("warning")])).toMatchObject({ tone: "warn", label: "degraded" });
   expect(serviceHealth(service("failed", 1), []).tone).toBe("busy");
+  expect(serviceHealth(service("failed", 0, { excused: true }), [])).toMatchObject({ tone: "off", label: "failed" });
 });
 
 test.each([{ maintenance: true }, { maintenance_routes: ["shop.example.com"] }])("%o is shown", (fields) => {

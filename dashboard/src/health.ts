@@ -83,6 +83,7 @@ function describeServiceState(service: Service): State {
   const { state, wanted, running, done } = service.health;
   const isSettled = state === "well";
   if (service.stopped) return isSettled ? { tone: "off", label: "stopped" } : { tone: "busy", label: "stopping" };
+  if (service.excused) return { tone: "off", label: "failed" };
   if (service.next && isSettled) return { tone: "good", label: running ? "running" : "scheduled" };
   if (!wanted) return { tone: "off", label: service.wanted === 0 ? "scaled to 0" : "no eligible node" };
   if (service.trial?.asked) return { tone: "busy", label: "awaiting approval" };

@@ -25,6 +25,7 @@ export interface Service {
   host_ports?: string[]; // the `ports` that are published only on the nodes of the tasks
   urls?: string[]; // URLs of its domains
   stopped?: boolean; // stopped by a user
+  excused?: boolean; // a failed job of a secondary project, which needs no attention
   maintenance?: boolean; // a user has closed its routes; managers of 0.4.0 lack it
   maintenance_routes?: string[]; // the addresses that the route option closes
   follows?: string; // description of the autoscaling rule

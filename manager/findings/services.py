@@ -20,7 +20,8 @@ from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
 from manager.state.lookup import stack_name_of
 from manager.state.progress_lookup import current_progress
-from manager.state.services.health import CONVERGING
+from manager.state.services.health import CONVERGING, assess_health
+from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
 from manager.store.base import StoreView
 
@@ -40,6 +41,11 @@ def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
     """Yield the findings that may be intended, and therefore affect no level, exit code or alert."""
     if problem := find_unopened_port_problem(view, service):
         yield Finding(Kind.PORT, problem.level, service.spec.name, problem.text, problem.remedy, stack_name_of(service))
+    if is_failed_secondary_job(view, service):
+        name = service.spec.name
+        text = f"job {name}, which was deployed from other compose files, has failed: {assess_health(view, service).reason}"
+        remedy = f"check `shoal service logs {name}`; to remove it, run `shoal down` with its files"
+        yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
     yield from blocked_schedule_notices(view, service)
 
 
@@ -48,6 +54,8 @@ def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
     health = verdict.health
     if verdict.problems:
         return "failing" if verdict.problems[0].level == ERROR else "warning"
+    if verdict.is_excused:
+        return "failed"
     if service.stopped and service.resumes_after_restore:
         return "restoring"
     if service.stopped:

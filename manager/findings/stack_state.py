@@ -30,7 +30,7 @@ def describe_stack_state(view: StoreView, name: str) -> str:
     if stack and (outcome := _describe_unsuccessful_deploy(stack)):
         return outcome
 
-    states = {verdict.health.state for verdict in verdicts}
+    states = {verdict.health.state for verdict in verdicts if not verdict.is_excused}
     if states - {HEALTHY, CONVERGING}:
         return "degraded"
     return DEPLOYING if CONVERGING in states else "running"

@@ -19,6 +19,7 @@ from manager.findings import route_problems
 from manager.findings.cut_off import suggest_failover
 from manager.findings.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
 from manager.state.services.health import HEALTHY, ServiceHealth, assess_health
+from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.problems import (
     CERTIFICATE,
     DNS,
@@ -39,11 +40,15 @@ from manager.web_dns import HostnameChecker
 
 
 class ServiceVerdict(NamedTuple):
-    """Holds the health of a service's tasks, all of its problems (errors first) and its recent restarts."""
+    """Holds the health of a service's tasks, all of its problems (errors first) and its recent restarts.
+
+    `is_excused` means that it has failed, but is only a job of a secondary project.
+    """
 
     health: ServiceHealth
     problems: list[ServiceProblem]
     restarts: RecentRestarts | None
+    is_excused: bool = False
 
 
 class ServiceAssessor:
@@ -66,6 +71,9 @@ class ServiceAssessor:
         """Return the verdict. The automatic `.localhost` route is not part of it, because the service may not speak HTTP."""
         health = assess_health(self._view, service)
         restarts = find_recent_restarts(self._view, service)
+        if is_failed_secondary_job(self._view, service):
+            return ServiceVerdict(health, [], restarts, is_excused=True)
+
         task_problem = find_task_problem(service, health)
         if task_problem and health.cause == Reason.NODE_DOWN:
             task_problem = task_problem._replace(remedy=suggest_failover(self._view, service) or task_problem.remedy)

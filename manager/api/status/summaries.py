@@ -17,6 +17,7 @@ from manager.api.web.web import service_urls
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.state.lookup import node_name, stack_name_of
 from manager.state.services.health import ServiceHealth, assess_health
+from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.problems import find_port_problem
 from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.state.tasks.canary import awaits_approval
@@ -62,7 +63,7 @@ class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     """A service summary.
     `desired` is the number of concurrent tasks, or None in global modes. `autoscaling` is "" if disabled. `version` is the spec
     version that all tasks should have. `next_run` is 0 unless a job run is scheduled. `port_problem` describes the
-    published or routed ports on which the tasks do not listen.
+    published or routed ports on which the tasks do not listen. `excused` marks a secondary project's failed job.
     """
 
     id: str
@@ -87,6 +88,7 @@ class ServiceSummary(ObjectSummary, frozen=True, gc=False):
     restarts: RecentRestarts | None = None
     maintenance: bool = False
     maintenance_routes: list[str] = []  # the addresses that the route option closes
+    excused: bool = False
 
 
 class TaskSummary(ObjectSummary, frozen=True, gc=False):
@@ -170,6 +172,7 @@ def summarize_service(view: StoreView, service: Service) -> ServiceSummary:
         else 0,
         port_problem=f"{port_problem.text}: {port_problem.remedy}" if port_problem else "",
         restarts=find_recent_restarts(view, service),
+        excused=is_failed_secondary_job(view, service),
     )
 
 

@@ -32,6 +32,7 @@ from manager.findings.stacks import STACK_ALERT_PREFIX
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.state.progress_lookup import current_progress
 from manager.state.services.health import HEALTHY, assess_health
+from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.runs import last_run_error
 from manager.state.volumes.volumes import find_volume_placement
@@ -138,5 +139,7 @@ def _describe_service_resolution(view: StoreView, alert: Alert) -> str:
         return f"service {name} runs its deployed version" if is_deployed else ""
     if alert.topic == UPDATES:
         return "" if awaits_approval(service) else f"the update of service {name} is no longer awaiting approval"
+    if is_failed_secondary_job(view, service):
+        return f"the failed job {name} is not part of the stack's main project"
     is_healthy = assess_health(view, service).state == HEALTHY and not last_run_error(service)
     return f"service {name} is healthy again" if is_healthy else ""

@@ -11,7 +11,7 @@ from common.model import Service, Stack
 from common.model.stack import DEPLOYING, REACHED_STATES, SKIPPED, ServiceProgress
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.state.progress_lookup import find_running_revision, is_migration, progress_in_revision
-from manager.state.stacks.progress import close_progress, with_progress
+from manager.state.stacks.progress import close_progress, with_progress, without_secondary_failure
 from manager.store.base import StoreView
 
 
@@ -38,6 +38,8 @@ def start_progress(
     for key in revised.current_revision.project.get("services", {}):
         for service in planned.find(Service, "name", cluster_service_name(revised.spec.name, key)):
             record = _initial_record(before, service, service_steps.get(service.spec.name))
+            if service.spec.name not in service_steps:
+                record = without_secondary_failure(planned, revised, record)
             if record.state == DEPLOYING and _repeats_reached_definition(before, revised, service):
                 record = replace(record, was_ready=True)
             progress[key] = replace(record, state=SKIPPED) if key in skipped and service.stopped else record

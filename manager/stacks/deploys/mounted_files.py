@@ -40,9 +40,8 @@ def with_service_files(prepared: PreparedDeployment, files: ServiceFiles) -> Pre
 def keep_unedited_files(view: StoreView, prepared: PreparedDeployment, vault: Vault) -> PreparedDeployment:
     """The dashboard's editor shows one version of each file. Unless the user changes that, each service keeps its own."""
     deployment = prepared.deployment
-    is_edit = deployment.origin is None and not deployment.directory
     stack = find_stack(view, prepared.name)
-    if stack is None or not is_edit or not (deployment.templates or deployment.keep_contents):
+    if stack is None or not (deployment.is_edit or deployment.keep_contents):
         return prepared
 
     files = read_service_files(stack, stack.current_revision, vault)

@@ -155,15 +155,15 @@ def plan_deploy(
     if restored:
         kept_sources = restored.service_sources | kept_sources
     revised = record_service_sources(before, revised, deployment.source, kept_sources)
+    is_from_files = requested.origin is not None and not (restored or keeps_release)
+    revised = record_projects(before, revised, requested, vault, is_from_files=is_from_files)
     revised = start_progress(planner.planned_view, before, revised, planner.steps, {*skipped, *skipped_jobs})
     delivering = () if keeps_release else prepared.services.values()
     revised = with_deployed_files(view, planner.planned_view, revised, delivering, restored)
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
-    is_from_files = requested.origin is not None and not (restored or keeps_release)
     revised = record_enabled_services(before, revised, requested, is_from_files=is_from_files)
-    revised = record_projects(before, revised, requested, vault, is_from_files=is_from_files)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 

@@ -24,6 +24,7 @@ from common.model.stack import (
     FAILED,
     REACHED_STATES,
     ROLLED_BACK,
+    SKIPPED,
     STABLE,
     SUCCEEDED,
     SUPERSEDED,
@@ -33,6 +34,7 @@ from common.text.update_failure import summarize_update_failure
 from manager.state.services import health
 from manager.state.services.dependencies import is_awaited_to_complete, is_replacing_tasks
 from manager.state.services.policy import is_exposed, service_policy
+from manager.state.stacks.secondary_jobs import has_failed_for_good, is_secondary_job
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.slots import is_job, task_uptime, timedelta_from_ns
 from manager.state.tasks.specs import is_same_task_template, without_placement
@@ -50,8 +52,32 @@ def advance_stack(view: StoreView, stack: Stack) -> Stack:
     for revision in stack.revisions:
         is_current = revision is stack.current_revision
         progress = {key: advance_progress(view, each, is_current=is_current) for key, each in revision.progress.items()}
+        if is_current:
+            inherited = (key for key, each in progress.items() if _is_deployed_by_earlier_revision(stack, key, each))
+            progress |= {key: without_secondary_failure(view, stack, progress[key]) for key in inherited}
         revisions.append(with_progress(stack, revision, progress))
     return replace(stack, revisions=revisions)
+
+
+def _is_deployed_by_earlier_revision(stack: Stack, key: str, progress: ServiceProgress) -> bool:
+    """Return whether a record that has just failed is a copy of one that an earlier revision was still following."""
+    if progress.state != FAILED:
+        return False
+    earlier = filter(None, (revision.progress.get(key) for revision in stack.revisions[:-1]))
+    following = (each for each in earlier if each.state == DEPLOYING)
+    return any(
+        (each.service_id, each.spec_version) == (progress.service_id, progress.spec_version) for each in following
+    )
+
+
+def without_secondary_failure(view: StoreView, stack: Stack, progress: ServiceProgress) -> ServiceProgress:
+    """Return the record of a service that a deploy has left alone. A secondary project's failed job does not fail that deploy."""
+    service = view.get(Service, progress.service_id)
+    if progress.state != FAILED or service is None or not is_secondary_job(view, stack, service):
+        return progress
+    if service.stopped or has_failed_for_good(view, service):
+        return replace(progress, state=SKIPPED, error="")
+    return progress
 
 
 def with_progress(stack: Stack, revision: Revision, progress: dict[str, ServiceProgress]) -> Revision:

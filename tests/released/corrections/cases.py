@@ -31,6 +31,7 @@ CORRECTIONS = {
     "cut-off-run": Correction("Runs without retries", "stopped", "running", scenario=cut_off_scheduled_run, workers=1),
     "read-only-dump": Correction("Read-only volumes", wrong="empty", right="rows"),
     "partial-config": Correction("Secrets in rollbacks", wrong="new", right="old"),
+    "failed-test": Correction("Failed jobs of other files", wrong="problem", right="working"),
     "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),
     "renamed-file": Correction("Renamed default files", wrong="removed", right="deployed"),

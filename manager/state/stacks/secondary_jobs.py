@@ -1,0 +1,57 @@
+"""Recognizes a failed job that does not concern a stack's application, such as a test that was run from another compose file.
+
+A stack's *main project* is the one that was read from default files. If all were read from named files, it is each project that has
+not ended, provided that there is one. Any other project is *secondary*.
+"""
+
+from __future__ import annotations
+
+from common.compose.service_names import cluster_service_name, compose_service_key
+from common.model import Service, Stack
+from common.model.stack import StackProject
+from manager.state.progress_lookup import find_service_stack
+from manager.state.services.health import FAILED, assess_health
+from manager.state.services.policy import serves_requests
+from manager.state.tasks.slots import is_job, restart_policy
+from manager.state.tasks.task_counts import count_service_tasks, permanently_finished_tasks
+from manager.store.base import StoreView
+
+
+def is_failed_secondary_job(view: StoreView, service: Service) -> bool:
+    stack = find_service_stack(view, service)
+    return stack is not None and is_secondary_job(view, stack, service) and has_failed_for_good(view, service)
+
+
+def is_secondary_job(view: StoreView, stack: Stack, service: Service) -> bool:
+    """A job is a service that runs once: it has no schedule, is not restarted, and has never served requests."""
+    if len(stack.projects) < 2 or service.spec.schedule or serves_requests(service):
+        return False
+    runs_once = is_job(service) or restart_policy(service).condition == "none"
+    return runs_once and _is_in_secondary_project(view, stack, service)
+
+
+def has_failed_for_good(view: StoreView, service: Service) -> bool:
+    health = assess_health(view, service)
+    return health.state == FAILED and not health.running
+
+
+def _is_in_secondary_project(view: StoreView, stack: Stack, service: Service) -> bool:
+    key = compose_service_key(service.spec.name, service.spec.labels)
+    own = next((project for project in stack.projects if key in project.services), None)
+    if own is None or not own.has_named_files:
+        return False
+    if not all(project.has_named_files for project in stack.projects):
+        return True
+    return _has_ended(view, stack, own) and not all(_has_ended(view, stack, project) for project in stack.projects)
+
+
+def _has_ended(view: StoreView, stack: Stack, project: StackProject) -> bool:
+    names = (cluster_service_name(stack.spec.name, key) for key in project.services)
+    services = (service for name in names for service in view.find(Service, "name", name))
+    return all(service.stopped or _has_finished(view, service) for service in services)
+
+
+def _has_finished(view: StoreView, service: Service) -> bool:
+    if service.spec.schedule or count_service_tasks(view, service).running:
+        return False
+    return any(next(permanently_finished_tasks(view, service, phase), None) for phase in ("complete", "failed"))
