@@ -16,7 +16,7 @@ from common.model import Deployment, Service, Stack
 from common.one_off import ONE_OFF_LABEL
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import deployment_from_revision, find_stack, read_service_files
-from manager.stacks.rollbacks.separate_files import SeparateFiles
+from manager.stacks.separate_files import SeparateFiles
 from manager.stacks.service_files import ServiceFiles, list_file_versions, split_by_files
 from manager.stacks.variables.rotated_values import with_kept_values
 from manager.state.progress_lookup import find_running_revision

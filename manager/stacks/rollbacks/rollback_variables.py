@@ -20,7 +20,7 @@ from manager.stacks.deploys.partial_deploy import find_running_deployments
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlan
 from manager.stacks.revisions import deployment_from_revision, read_service_files
-from manager.stacks.rollbacks.separate_files import SeparateFiles, without_service_suffix
+from manager.stacks.separate_files import SeparateFiles, without_service_suffix
 from manager.stacks.service_files import split_by_files
 from manager.stacks.variables.rotated_values import (
     describe_restored_values,
