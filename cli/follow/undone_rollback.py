@@ -9,7 +9,7 @@ from common.revision_notes import COMMIT_NOTE_PREFIX, ROLLBACK_NOTE_PREFIX
 from common.text.commits import format_commit
 
 if TYPE_CHECKING:
-    from common.responses.stacks import StackDetailJson
+    from common.responses.stacks import GitOpsSourceJson, StackDetailJson
 
 
 def describe_undone_rollback(stack: StackDetailJson, settings: Mapping[str, Any], *, has_credentials: bool) -> str:
@@ -23,12 +23,12 @@ def describe_undone_rollback(stack: StackDetailJson, settings: Mapping[str, Any]
     )
 
 
-def _redeploys_same_source(previous: Mapping[str, Any], settings: Mapping[str, Any], has_credentials: bool) -> bool:
+def _redeploys_same_source(previous: GitOpsSourceJson, settings: Mapping[str, Any], has_credentials: bool) -> bool:
     import msgspec
 
     from common.model import GitOpsSource  # importing it is slow
 
-    old = msgspec.convert(previous, GitOpsSource)
+    old = msgspec.convert(dict(previous), GitOpsSource)
     new = msgspec.convert(settings, GitOpsSource)
     if (old.url, old.branch, old.path) != (new.url, new.branch, new.path):
         return False

@@ -127,25 +127,30 @@ def follow(
     announce_remote_target(session, "Stack", name)
     if user or timeout is not None:
         _check_builds_supported(session.client, name)
-    deployed = _fetch_stack(session.client, name)
+    _confirm_and_follow(session.client, name, request, headers)
+    _print_commit_role(session.client, name)
+
+
+def _confirm_and_follow(client: DaemonClient, stack: str, changes: Mapping[str, Any], headers: dict[str, str]) -> None:
+    """Apply the `changes` to the stack's settings. Raises SilentExit if the user declines."""
+    deployed = _fetch_stack(client, stack)
     previous = dict(deployed.get("Follow", {})) if deployed else {}
     with reporting_compose_errors():
-        request = merge_follow_settings(previous, request)
-        settings = request | {"URL": normalize_git_url(repository)} if previous else request
+        request = merge_follow_settings(previous, changes)
+        settings = request | {"URL": normalize_git_url(request["URL"])} if previous else request
 
-    found = _find_files(session.client, name, request)
-    warnings = [_describe_override_file(name, found)]
+    found = _find_files(client, stack, request)
+    warnings = [_describe_override_file(stack, found)]
     if deployed and previous:
-        warnings.append(describe_undone_rollback(deployed, settings, has_credentials=bool(registries)))
+        warnings.append(describe_undone_rollback(deployed, settings, has_credentials=bool(headers)))
     _confirm_warnings([*filter(None, warnings)])
 
-    session.client.post(stack_api_path(name, "follow"), request, headers)
-    print(f"Stack {name} now follows the repository. Run `shoal stack sync {name}` to watch its deployment.")
+    client.post(stack_api_path(stack, "follow"), request, headers)
+    print(f"Stack {stack} now follows the repository. Run `shoal stack sync {stack}` to watch its deployment.")
     if previous:
-        _print_source_changes(name, previous, settings)
+        _print_source_changes(stack, previous, settings)
     if files := found.get("Files"):  # 0.4.0 returns only a name
         echo(f"Compose files: {', '.join(files)}")
-    _print_commit_role(session.client, name)
 
 
 def _print_commit_role(client: DaemonClient, stack: str) -> None:
@@ -179,11 +184,12 @@ def _find_files(client: DaemonClient, stack: str, request: Mapping[str, Any]) ->
 
 def _describe_override_file(stack: str, found: FollowedFilesJson) -> str:
     override = found.get("NewOverrideFile")
-    if not override:
+    files = found.get("Files")
+    if not (override and files):
         return ""
     return (
         f"Stack {stack} will also use {override}, which often holds development settings. "
-        f"To deploy without it, pass the path of {found['Files'][0]} as --path."
+        f"To deploy without it, pass the path of {files[0]} as --path."
     )
 
 
