@@ -20,6 +20,7 @@ from manager.findings.verdict import ServiceVerdict
 from manager.findings.volumes import conflict_findings
 from manager.state.lookup import stack_name_of
 from manager.state.progress_lookup import current_progress
+from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.health import CONVERGING, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.problems import CERTIFICATE, PROXY, ServiceProblem, find_unopened_port_problem
@@ -47,6 +48,11 @@ def service_notices(view: StoreView, service: Service) -> Iterator[Finding]:
         remedy = f"check `shoal service logs {name}`; to remove it, run `shoal down` with its files"
         yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
     yield from blocked_schedule_notices(view, service)
+    if is_abandoned_job(view, service):
+        name = service.spec.name
+        text = f"one-off command {name} was stopped before it finished, because its client disconnected"
+        remedy = f"read `shoal service logs {name}` within a day, or dismiss it with `shoal service rm {name}`"
+        yield Finding(Kind.TASKS, WARNING, name, text, remedy, stack_name_of(service))
 
 
 def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
@@ -60,6 +66,8 @@ def describe_service_state(service: Service, verdict: ServiceVerdict) -> str:
         return "restoring"
     if service.stopped:
         return "stopping" if health.state == CONVERGING else "stopped"
+    if verdict.is_abandoned:
+        return "stopped"
     if service.spec.schedule and not health.running:
         return "scheduled"
     if health.state == CONVERGING:

@@ -18,6 +18,7 @@ from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings import route_problems
 from manager.findings.cut_off import suggest_failover
 from manager.findings.web_details import CustomCertificateStatus, custom_certificate_ids, inspect_custom_certificate
+from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.health import HEALTHY, ServiceHealth, assess_health
 from manager.state.stacks.secondary_jobs import is_failed_secondary_job
 from manager.state.status.problems import (
@@ -49,6 +50,7 @@ class ServiceVerdict(NamedTuple):
     problems: list[ServiceProblem]
     restarts: RecentRestarts | None
     is_excused: bool = False
+    is_abandoned: bool = False  # a one-off command that has lost its client
 
 
 class ServiceAssessor:
@@ -70,6 +72,9 @@ class ServiceAssessor:
     def assess(self, service: Service) -> ServiceVerdict:
         """Return the verdict. The automatic `.localhost` route is not part of it, because the service may not speak HTTP."""
         health = assess_health(self._view, service)
+        if is_abandoned_job(self._view, service):
+            return ServiceVerdict(health, [], None, is_abandoned=True)
+
         restarts = find_recent_restarts(self._view, service)
         if is_failed_secondary_job(self._view, service):
             return ServiceVerdict(health, [], restarts, is_excused=True)

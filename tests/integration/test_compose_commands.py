@@ -286,6 +286,17 @@ def test_one_off_command_fails_with_its_dependency(shop: Project) -> None:
     assert (code, "waiting for check to complete: task: non-zero exit (3)" in errors) == (125, True), errors
 
 
+def wait_for_interruption_notice(shop: Project) -> str:
+    """Return the job that the status notes. Other tests can leave problems, but none may concern that job."""
+
+    def find_job() -> str:
+        status = json.loads(shop.run("status", "--json")[1])
+        noted = {each["Subject"] for each in status["Notices"] if "its client disconnected" in each["Text"]}
+        return min(noted - {each["Subject"] for each in status["Problems"]}, default="")
+
+    return until(find_job, "the status notes the command")
+
+
 def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> None:
     with shop.spawn("compose", "run", "-t", "-i=false", "web", "sh", "-c", "tty; exec sleep 100000") as client:
         try:
@@ -295,7 +306,11 @@ def test_one_off_command_survives_a_deploy_but_not_its_client(shop: Project) -> 
         finally:
             client.kill()
     until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
-    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "its job is removed")
+
+    job = wait_for_interruption_notice(shop)
+    assert shop.output("service", "logs", "--raw", job).startswith("/dev/")
+    shop.output("service", "rm", job)
+    assert service_names(shop) == {"shop_web", "shop_db"}
 
 
 def test_one_off_command_is_stopped_and_not_repeated_after_a_daemon_crash(shop: Project) -> None:
@@ -313,8 +328,10 @@ def test_one_off_command_is_stopped_and_not_repeated_after_a_daemon_crash(shop: 
             client.kill()
     assert (client.returncode != 0, "Traceback" in errors) == (True, False), errors
     until(lambda: len(shop.host.call_api("/containers/json")) == 2, "the command is stopped")
-    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "its job is removed")
-    assert shop.output("exec", "web", "cat", "/data/runs") == "ran\n"
+    assert shop.output("service", "logs", "--raw", wait_for_interruption_notice(shop)) == "started\n"
+
+    assert shop.output(*command[:-1], "cat /data/runs") == "ran\n"
+    until(lambda: service_names(shop) == {"shop_web", "shop_db"}, "a command of the same name has removed its job")
 
 
 def test_down_removes_the_images_that_rmi_selects(shop: Project) -> None:

@@ -10,14 +10,16 @@ from common.compose.runtime_policy import COMPOSE_POLICY, DEVELOPMENT_POLICY, SW
 from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import Deployment, Network, Service, Task, TaskState
 from common.model.stack import ProjectOrigin
+from common.model.stop_reason import StopReason
 from common.model.task import ContainerStatus
 from common.reasons import Reason
 from common.volume_inheritance import renewed_version
-from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.deploys.planner import plan_deploy, plan_one_off
 from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployPlan, DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import deployment_from_revision, find_stack
+from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.rerun import start_service
 from manager.state.services.health import assess_health
@@ -447,3 +449,20 @@ def test_only_admins_can_use_single_machine_keys(keys: dict[str, Any]) -> None:
     with as_deploy_user(), pytest.raises(Forbidden, match=r"is not allowed to (set|use)"):
         laptop.deploy("shop", project, local_networks=["shared"])
     assert laptop.deploy("shop", project, local_networks=["shared"]).changed
+
+
+def test_one_off_that_lost_its_client_does_not_block_a_new_network() -> None:
+    laptop = Laptop()
+    services = {"web": service()}
+    laptop.up("app", services)
+    prepared = prepare_deployment("app", Deployment(project={"services": services}, only=["web"]))
+    laptop.commit(*plan_one_off(laptop.view, prepared, VAULT, OneOffOptions("a")).changes)
+    laptop.advance(5)
+    (task,) = laptop.tasks(laptop.named("app_web-run-a").id)
+    status = replace(task.status, state=TaskState.FAILED, stop_reason=StopReason.CLIENT_DISCONNECTED)
+    laptop.commit(PutObject(replace(task, status=status)))
+    laptop.advance(60)
+
+    plan = laptop.deploy("app", {"services": services, "networks": {"default": {"internal": True}}})
+    assert ("app_web-run-a", "remove") in [(step.name, step.action) for step in plan.steps]
+    assert laptop.running(laptop.named("app_web").id)

@@ -1,16 +1,22 @@
 """Tests on the simulated cluster how one-off commands are placed, isolated from their service and cleaned up."""
 
 import pytest
+from msgspec.structs import replace
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.errors import InvalidArgument
 from common.model import Deployment, Network, Service, Stack, TaskState
+from common.model.stop_reason import StopReason
+from manager.findings.finder import Finder
+from manager.findings.services import describe_service_state, service_notices
 from manager.loops.services.one_offs import ATTACHED_RETENTION, DETACHED_RETENTION, SCHEDULING_TIMEOUT
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy, plan_one_off
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.rerun import start_service
+from manager.state.services.abandoned_jobs import ABANDONED_RETENTION
 from manager.state.vault import Vault
+from manager.store.base import PutObject
 from tests.simulation.cluster import Simulation
 
 VAULT = Vault(bytes(32))
@@ -70,6 +76,45 @@ def test_failed_one_off_never_reruns_and_is_removed(cluster: Simulation, detach:
     assert len(cluster.tasks(job.id)) == 1
     cluster.advance(2)
     assert cluster.view.get(Service, job.id) is None
+
+
+def abandon(cluster: Simulation, job: Service, state: TaskState = TaskState.FAILED) -> None:
+    cluster.report(cluster.tasks(job.id)[0], state)
+    task = cluster.tasks(job.id)[0]
+    cluster.commit(PutObject(replace(task, status=replace(task.status, stop_reason=StopReason.CLIENT_DISCONNECTED))))
+    cluster.settle()
+
+
+@pytest.mark.parametrize("state", [TaskState.FAILED, TaskState.COMPLETE])
+def test_one_off_that_lost_its_client_is_only_a_notice_for_a_day(cluster: Simulation, state: TaskState) -> None:
+    job = run_one_off(cluster)
+    abandon(cluster, job, state)
+    cluster.advance(ABANDONED_RETENTION.total_seconds() - 1)
+
+    job = cluster.service(job.id)
+    finder = Finder(cluster.view, None, VAULT.unseal_secret, uses_raft=True)
+    assert finder.check_subject(job) == []
+    assert describe_service_state(job, finder.assess(job)) == "stopped"
+    [notice] = service_notices(cluster.view, job)
+    assert "`shoal service logs shop_web-run-a`" in notice.remedy
+
+    cluster.advance(2)
+    assert cluster.view.get(Service, job.id) is None
+
+
+def test_one_off_that_lost_its_client_releases_its_ports(cluster: Simulation) -> None:
+    project = {**PROJECT, "services": {"web": {**WEB, "ports": ["8080:80"]}}}
+    prepared = prepare_deployment("shop", Deployment(project=project, only=["web"]))
+    cluster.commit(*plan_one_off(cluster.view, prepared, VAULT, OneOffOptions("a")).changes)
+    cluster.settle()
+    abandon(cluster, cluster.view.find(Service, "name", "shop_web-run-a")[0])
+
+    cluster.commit(*plan_deploy(cluster.view, prepare_deployment("shop", Deployment(project=project)), VAULT).changes)
+    cluster.advance(120)
+    ports = {
+        each.spec.name: [port.published_port for port in each.endpoint.ports] for each in cluster.view.all(Service)
+    }
+    assert ports == {"shop_web": [8080], "shop_web-run-a": []}
 
 
 def test_one_off_that_is_never_scheduled_is_removed(cluster: Simulation) -> None:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from cli.api.client import DaemonClient
 from cli.api.errors import CliError, SilentExit
 from cli.commands.compose.containers import TerminalFlags, should_allocate_tty, terminal_options
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
 from cli.compose.find import ComposeProject
-from cli.escape import echo
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.typed import read_options
 from cli.flags.usage import as_usage_error
@@ -29,10 +27,12 @@ from cli.stack.confirm.announce import announce_remote_target
 from cli.stack.current import load_current_project
 from cli.stack.deployed.node import DeployTargetNode
 from cli.stack.pipeline import Deploy
+from cli.stack.run.container_name import free_container_name
 from cli.stack.run.dependencies import Dependencies
 from cli.stack.run.files import CopiedPath, OneOffFiles
 from cli.stack.run.mounts import RunMounts
 from cli.stack.run.one_off import run_attached_one_off, wait_for_one_off_task
+from cli.stack.run.stale_image import describe_stale_image
 from cli.stack.up_flags import PULL_POLICIES, override_pull_policy
 from cli.terminal.attached import AttachOptions
 from common.compose.values import as_key_value_map, as_labels
@@ -125,7 +125,7 @@ def run(session: CliSession, /, name: str, **params: Any) -> None:
     [name] = project.options.services
     project = project._replace(keeps_deployed_files=True)
     if flags.container_name:
-        _check_name_is_free(session.client, flags.container_name)
+        free_container_name(session.client, flags.container_name)
     one_off = _with_overrides(project, name, flags, streams)
     if flags.pull:  # not for the dependencies, which a different policy would restart
         one_off = override_pull_policy(one_off, _effective_pull_policy(node, flags.pull))
@@ -156,21 +156,16 @@ def _deploy(node: DeployTargetNode, project: ComposeProject, one_off: ComposePro
     }
     images = MissingImagePlan(node, project, rebuild=flags.build, as_run=one_off._replace(only=project.only))
     command = Deploy(node, one_off, images, CommitOptions(one_off=options), mode=DeployMode.ONE_OFF)
-    names = [name for name in project.only if name not in one_off.only]
-    if not names:
-        return command.run()
+    if names := [name for name in project.only if name not in one_off.only]:
+        dependencies = Dependencies(node, project._replace(only=names), images, command.confirmation)
+        command.confirm(dependencies.check)
+        dependencies.start()
+    else:
+        command.confirm()
 
-    dependencies = Dependencies(node, project._replace(only=names), images, command.confirmation)
-    command.confirm(dependencies.check)
-    dependencies.start()
+    if not flags.build and (warning := describe_stale_image(node, one_off, images.reused_images)):
+        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
     return command.build_and_commit()
-
-
-def _check_name_is_free(client: DaemonClient, name: str) -> None:
-    """Raise CliError if a container has the name. A node would start the command anyway, under its task name."""
-    containers = client.get("/containers/json", all=True, filters={"name": [re.escape(name)]})
-    if any(f"/{name}" in container["Names"] for container in containers):
-        raise CliError(f'the container name "{name}" is already in use: remove that container or choose another name')
 
 
 def _with_overrides(project: ComposeProject, name: str, flags: _OneOffFlags, streams: AttachOptions) -> ComposeProject:

@@ -72,6 +72,11 @@ class MissingImagePlan(ImagePlan):
     def has_pending_builds(self) -> bool:
         return any(name not in self._existing.images for name in find_required_builders(self._project))
 
+    @property
+    def reused_images(self) -> dict[str, Image]:
+        """The images that need no build, by service. Reading it builds nothing."""
+        return self._existing.images if self.has_pending_builds else self.chosen.images
+
     def describe_unfetched(self) -> list[str]:
         if not self.has_pending_builds:
             return []

@@ -125,6 +125,17 @@ class BuildRecords:
                 return RecordedBuild((image, build["Digest"]), build["Inputs"])
         return None
 
+    def is_built_from_other_files(self, name: str, digest: str) -> bool:
+        """Return whether the image's build is on record, and no record matches this checkout."""
+        response = self._fetch(target_image_name(self._node, self._project, name)) if self._node.registry else None
+        builds = [*response["Builds"], *response.get("DeployedBuilds", [])] if response else []
+        matches = [self._has_same_files(name, build) for build in builds if build["Digest"] == digest]
+
+        deployed = (read_deployed_image(revision, name) for revision in self._revisions)
+        inputs = {each.build_inputs for each in deployed if each.digest == digest and each.build_inputs}
+        matches += (self._inputs.matches(name, record) for record in inputs)
+        return bool(matches) and not any(matches)
+
     def _fetch(self, image: str) -> ImageBuildsJson | None:
         try:
             response: ImageBuildsJson = self._node.client.get(stack_api_path(self._project.name, "images"), image=image)

@@ -28,25 +28,29 @@ _LOST_NODE_REASONS = (StopReason.NODE_DOWN, StopReason.NODE_REMOVED, StopReason.
 
 def run_attached_one_off(client: DaemonClient, job: str, streams: AttachOptions, files: OneOffFiles) -> int:
     """Return the command's exit code. Raises CliError if it cannot start, or if its files cannot be copied."""
-    holds_only_copy = False
+    keeps_job = False
     try:
         container = task_container_id(wait_for_one_off_task(client, job, "starting"))
         files.upload(container)
-        code = ContainerAttachment(client, container, streams).attach_and_claim()
+        try:
+            code = ContainerAttachment(client, container, streams).attach_and_claim()
+        except CliError:
+            keeps_job = True  # after a lost connection, its logs show how far the command got
+            raise
         if code is None:
             wait_for_one_off_task(client, job, "complete")  # raises the task's error
             return EXIT_DAEMON
 
-        holds_only_copy = True
+        keeps_job = True  # it has the only copy of the files
         files.download(container)
-        holds_only_copy = False
+        keeps_job = False
         return code
     except ApiError as error:
         if error.status == 404 and not client.get("/services", filters={"name": [job]}):
             raise CliError(f"the command was stopped because its job {job} was removed", EXIT_DAEMON) from None
         raise
     finally:
-        if not holds_only_copy:
+        if not keeps_job:
             with suppress(CliError):  # the managers remove it instead
                 client.delete(object_path("services", job))
 

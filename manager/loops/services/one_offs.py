@@ -9,6 +9,7 @@ from common.model import Service, Task
 from common.one_off import ATTACHED, COPIES_FILES_LABEL, ONE_OFF_LABEL
 from manager.loops.base import Requeue, TaskEvent
 from manager.loops.tasks.reaper import service_removal_changes
+from manager.state.services.abandoned_jobs import ABANDONED_RETENTION, is_abandoned_job
 from manager.state.tasks.slots import task_lifecycle_changed
 from manager.store.base import Change, ObjectChange, StoreView
 
@@ -53,11 +54,13 @@ def _find_expiry(view: StoreView, service: Service) -> datetime | None:
         return view.now
     if active or not tasks:
         return service.created_at + SCHEDULING_TIMEOUT
-    return max(task.updated_at for task in tasks) + _retention(service)
+    return max(task.updated_at for task in tasks) + _retention(view, service)
 
 
-def _retention(service: Service) -> timedelta:
+def _retention(view: StoreView, service: Service) -> timedelta:
     container = service.spec.task_template.container_spec
     if container and COPIES_FILES_LABEL in container.labels:
         return DOWNLOAD_RETENTION
+    if is_abandoned_job(view, service):
+        return ABANDONED_RETENTION
     return ATTACHED_RETENTION if service.spec.labels[ONE_OFF_LABEL] == ATTACHED else DETACHED_RETENTION

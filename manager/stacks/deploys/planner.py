@@ -36,7 +36,11 @@ from manager.stacks.deploys.skipped_jobs import find_jobs_to_skip, without_migra
 from manager.stacks.history.serving import find_service_sources
 from manager.stacks.networks.local_networks import with_local_networks
 from manager.stacks.networks.networks import describe_outdated_networks, plan_network
-from manager.stacks.networks.replaced_networks import find_blocked_replacements, leave_replaced_networks
+from manager.stacks.networks.replaced_networks import (
+    find_abandoned_jobs_on_replaced_networks,
+    find_blocked_replacements,
+    leave_replaced_networks,
+)
 from manager.stacks.paths.bind_mounts import keep_services_with_bind_mounts
 from manager.stacks.paths.former_files import release_redeployed_files
 from manager.stacks.paths.path_histories import with_path_histories
@@ -316,6 +320,8 @@ class _DeployPlanner:
         self._remove_orphans(Config, self._file_requests["configs"])
 
     def _finish_network_replacements(self) -> None:
+        for job in find_abandoned_jobs_on_replaced_networks(self.planned_view, self.changes):
+            self._remove_service(job)
         if not self.errors:  # otherwise, a service of the deploy may still name the old network
             self.errors += find_blocked_replacements(self.planned_view, self.changes)
         self.changes = leave_replaced_networks(self._view, self.changes)
@@ -395,8 +401,7 @@ class _DeployPlanner:
             elif ONE_OFF_LABEL in service.spec.labels:
                 continue  # a deploy does not interrupt a running command
             elif not (service.pending_delete or self._deployment.only or service.spec.name in spared):
-                step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
-                self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
+                self._remove_service(service)
         middlewares, stale_tasks = collect_planned_middlewares(specs.values()), {*self._deployment.stale_tasks}
         recreated = {*self._deployment.recreate}
         named = specs.keys() - {*self._deployment.dependencies}
@@ -428,6 +433,10 @@ class _DeployPlanner:
             (admitted,) = self.planned_view.find(Service, "name", spec.name)
             warnings = (*spec_warnings(self.planned_view, admitted.spec), *describe_inactive_settings(self._view, spec))
             self.warnings += [format_service_note(key, text) for text in warnings]
+
+    def _remove_service(self, service: Service) -> None:
+        step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")
+        self._add_object_plan(ObjectDeployPlan(step, tuple(service_removal_changes(self._view, service))))
 
     def _plan_service(self, desired: DesiredService, existing: Service | None) -> ObjectDeployPlan:
         spec = with_local_networks(self.planned_view, desired.spec, self._deployment.local_networks)

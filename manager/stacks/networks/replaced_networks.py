@@ -14,6 +14,7 @@ from common.compose.errors import ComposeError
 from common.model import Network, Node, Service, Task
 from common.model.stop_reason import StopReason
 from manager.state.references import ReferenceReason, describe_holder, find_references
+from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.stable_version import without_earlier_versions
 from manager.state.tasks.slots import NOT_UNBLOCKED, should_task_run, shut_down_task
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
@@ -22,6 +23,14 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 def _list_replaced_networks(changes: Sequence[Change]) -> list[Network]:
     deleted = (change.object for change in changes if isinstance(change, DeleteObject))
     return [each for each in deleted if isinstance(each, Network)]
+
+
+def find_abandoned_jobs_on_replaced_networks(planned: StoreView, changes: Sequence[Change]) -> list[Service]:
+    """The deploy removes them, because their logs are no reason to reject it."""
+    networks = _list_replaced_networks(changes)
+    holders = (each.holder for network in networks for each in find_references(planned, "network", network.id))
+    services = {holder.id: holder for holder in holders if isinstance(holder, Service)}
+    return [service for service in services.values() if is_abandoned_job(planned, service)]
 
 
 def find_blocked_replacements(planned: StoreView, changes: Sequence[Change]) -> Iterator[ComposeError]:

@@ -1,6 +1,7 @@
 """Decides when a service on a development node gives up its published ports, as a container does when it stops.
 
-The allocator follows this decision, so `Service.endpoint` has no ports meanwhile. Admission lets another service take them.
+So does an abandoned one-off command, on any node. The allocator follows this decision, so `Service.endpoint` has no ports meanwhile.
+Admission lets another service take them.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Iterator
 from common.compose.runtime_policy import runtime_policy
 from common.model import PortConfig, Service, Task
 from common.one_off import ONE_OFF_LABEL
+from manager.state.services.abandoned_jobs import is_abandoned_job
 from manager.state.services.stop_order import may_stop_tasks
 from manager.state.tasks.slots import desired_replicas, group_by_slot, is_job, is_slot_finished, should_task_run
 from manager.store.base import StoreView
@@ -18,6 +20,8 @@ from manager.store.indices import claimed_ports, port_key
 
 def has_released_ports(view: StoreView, service: Service) -> bool:
     """Return whether the service needs no ports until a user starts it again."""
+    if is_abandoned_job(view, service):
+        return True
     if not runtime_policy(service.spec.labels).releases_ports_when_stopped:
         return False
     if service.stopped:
