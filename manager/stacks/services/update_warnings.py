@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from common.model import Service, Task
 from common.model.service_policy import START_FIRST
+from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.state.services.policy import choose_update_order, find_overlap_obstacle, has_inferred_order, resolve_policy
+from manager.state.tasks.canary import has_no_task_to_spare
 from manager.store.base import StoreView
 
 
@@ -54,3 +56,17 @@ def inferred_order_warnings(view: StoreView, prepared: PreparedDeployment) -> It
                 "`deploy: {update_config: {order: start-first, failure_action: rollback}}`"
             )
         yield warning
+
+
+def canary_warnings(planned: StoreView, prepared: PreparedDeployment, steps: Iterable[DeployPlanStep]) -> Iterator[str]:
+    """Name the services that this deploy creates or updates, and whose canary is skipped because it would cover every task."""
+    affected = {step.name for step in steps if step.kind == "service" and (step.action == "create" or step.restarts)}
+    for key, spec in prepared.services.items():
+        if spec.canary is None or spec.name not in affected:
+            continue
+        (service,) = planned.find(Service, "name", spec.name)
+        if service.canary_state is None and has_no_task_to_spare(planned, service):
+            yield (
+                f"service {key}: an update reaches all its tasks without a canary phase or approval, because it has no more "
+                f"tasks than `canary: {spec.canary.tasks}`: run at least {spec.canary.tasks + 1} tasks"
+            )

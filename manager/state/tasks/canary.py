@@ -43,14 +43,23 @@ def _start_canary(view: StoreView, before: Service, after: Service, old_version:
     ):
         return None
     # Skip a canary that would cover every task. This is checked only here, so that a later scale-down cannot approve it.
-    replicas = desired_replicas(after.spec.mode)
-    if after.spec.canary and 0 < (len(slots) if replicas is None else replicas) <= after.spec.canary.tasks:
+    if has_no_task_to_spare(view, after):
         return None
     unapproved = {before.spec_version.index} - {old_version}
     if before.canary_state:
         unapproved.update(before.canary_state.superseded_versions)
     live = {task.spec_version.index for tasks in slots.values() for task in tasks}
     return CanaryState(previous_spec_version=old_version, since=view.now, superseded_versions=sorted(unapproved & live))
+
+
+def has_no_task_to_spare(view: StoreView, service: Service) -> bool:
+    """Return whether the service's canaries would be all of its tasks."""
+    if service.spec.canary is None:
+        return False
+    count = desired_replicas(service.spec.mode)
+    if count is None:
+        count = len(group_by_slot(filter(should_task_run, view.find(Task, "service", service.id))))
+    return 0 < count <= service.spec.canary.tasks
 
 
 def keeps_approved_slot(service: Service) -> bool:

@@ -34,3 +34,24 @@ def test_notes_appear_when_they_first_apply_and_in_every_plan(laptop: Checkout) 
     plan = laptop.shoal("plan")
     assert OUTSIDE_PATH in plan
     assert SHARED_VOLUME in plan
+
+
+def test_deploy_and_plan_warn_if_a_canary_has_no_task_to_spare(laptop: Checkout) -> None:
+    def write(release: int, replicas: int) -> None:
+        deploy = f"{{replicas: {replicas}, update_config: {{canary: 1}}}}"
+        laptop.write(
+            {"compose.yaml": f"services: {{web: {{image: 'app:{release}', restart: always, deploy: {deploy}}}}}"}
+        )
+
+    warning = "service web: an update reaches all its tasks without a canary phase"
+    write(1, replicas=1)
+    assert warning in laptop.shoal("up --wait")
+    assert warning not in laptop.shoal("up --wait")
+    write(2, replicas=1)
+    assert warning in laptop.shoal("plan", 2)
+    assert warning in laptop.shoal("up --wait")
+
+    write(2, replicas=2)
+    laptop.shoal("up --wait")
+    write(3, replicas=2)
+    assert warning not in laptop.shoal("up --wait")
