@@ -35,5 +35,8 @@ CORRECTIONS = {
     "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),
     "renamed-file": Correction("Renamed default files", wrong="removed", right="deployed"),
+    "applied-job": Correction("Jobs in other changes", wrong="run run", right="run"),
+    "canceled-job": Correction("Canceled jobs", wrong="running", right="stopped"),
+    "second-file-job": Correction("Projects of only jobs", wrong="run run", right="run"),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }
