@@ -16,13 +16,13 @@ from common.model.service import STOPPED_AS_CANCELED
 from common.one_off import ONE_OFF_LABEL
 from common.responses.services import ServicesStartedJson
 from manager.api.base import Endpoints
-from manager.loops.services.rerun_facts import decide_reruns, read_run_state, service_key
 from manager.stacks.revisions import find_stack
 from manager.stacks.services.projects import read_projects
 from manager.stacks.services.rerun import start_service
 from manager.state.lookup import require_object, stack_name_of
 from manager.state.progress_lookup import is_skipped_migration
 from manager.state.services.rerun_decision import RerunRequest, RunState, describe_skipped_jobs
+from manager.state.services.rerun_facts import decide_reruns, read_run_state, service_key
 from manager.state.services.stop_order import mark_stopped_in_order
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support

@@ -18,7 +18,6 @@ from common.model import EPOCH, Service, Task
 from common.model.service import Dependency
 from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
-from manager.loops.services.rerun_facts import is_rerun_prevented
 from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.state.services.dependencies import (
     first_unmet_dependency,
@@ -29,6 +28,7 @@ from manager.state.services.dependencies import (
     was_removed_directly,
 )
 from manager.state.services.policy import service_policy
+from manager.state.services.rerun_facts import is_rerun_prevented
 from manager.state.tasks.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView

@@ -7,23 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from msgspec.structs import replace
-
-from common.model import Service, Task, TaskState, Version
+from common.model import Service, Task, TaskState
 from common.model.stop_reason import StopReason
-from common.reasons import Reason
+from manager.state.tasks.finished import disregard_finished_task, is_disregarded
 from manager.state.tasks.slots import (
-    group_by_slot,
     is_slot_finished,
     is_task_stopped,
     remove_task,
     should_task_run,
     shut_down_task,
 )
-from manager.state.tasks.specs import task_spec
 from manager.store.base import Change, PutObject, StoreView
-
-_DISREGARDED = Version(index=-1)
 
 
 def stop_slots(view: StoreView, service: Service, slots: Iterable[list[Task]]) -> Iterator[Change]:
@@ -44,26 +38,3 @@ def stop_slot(view: StoreView, service: Service, tasks: list[Task]) -> Iterator[
 
     if not live and tasks and not is_disregarded(tasks[-1]) and is_slot_finished(service, tasks):
         yield PutObject(disregard_finished_task(view, tasks[-1]))
-
-
-def disregard_finished_task(view: StoreView, task: Task) -> Task:
-    """Return the task with an invalid spec version, so that its slot no longer counts as finished."""
-    return replace(task, spec=task_spec(view, task), spec_version=_DISREGARDED)
-
-
-def is_disregarded(task: Task) -> bool:
-    return task.spec_version == _DISREGARDED
-
-
-def has_exited(view: StoreView, service: Service) -> bool:
-    """Return whether all of the service's tasks have ended on their own and for good, even if it was stopped afterward."""
-    if service.spec.schedule:
-        return False
-    slots = group_by_slot(view.find(Task, "service", service.id)).values()
-    return bool(slots) and all(_has_slot_exited(service, tasks) for tasks in slots)
-
-
-def _has_slot_exited(service: Service, tasks: list[Task]) -> bool:
-    if tasks[-1].status.reason == Reason.STOPPED_BY_USER:
-        return False
-    return is_disregarded(tasks[-1]) or is_slot_finished(service, tasks)

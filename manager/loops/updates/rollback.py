@@ -16,12 +16,12 @@ from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
-from manager.loops.services.rerun_facts import is_rerun_prevented
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
 from manager.state.grants import create_deploy_caller
 from manager.state.progress_lookup import find_service_stack, is_marked_stable
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.policy import is_exposed, serves_requests
+from manager.state.services.rerun_facts import is_rerun_prevented
 from manager.state.services.stable_version import (
     has_working_task_of,
     is_unproven,

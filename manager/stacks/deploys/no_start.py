@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from common.model import Service, Task, TaskState
 from common.model.service import STOPPED_AS_FINISHED
-from manager.loops.services.stopped import has_exited
 from manager.stacks.deploys.planner import PlannedDeploy
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.services.rerun import finished_tasks
+from manager.state.tasks.finished import has_exited
 from manager.store.base import Change, PutObject, StoreView
 
 ServicePredicate = Callable[[StoreView, str], bool]  # takes the service's ID

@@ -75,7 +75,7 @@ from manager.stacks.volumes.shared_volumes import check_no_second_data_store, fo
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.dependencies import is_awaited_to_complete
-from manager.state.services.rerun_decision import describe_skipped_jobs
+from manager.state.services.rerun_decision import SkipReason, describe_skipped_jobs
 from manager.state.services.stable_version import without_fallback
 from manager.state.stacks.legacy_progress import convert_legacy_stack
 from manager.state.stacks.path_files import with_deployed_files
@@ -125,12 +125,7 @@ def plan_deploy(
     prepared = prepared._replace(services={**prepared.services, **live_specs})
     prepared = nest_project_volumes(view, prepared, is_rollback=bool(restored))
     name, deployment, translated, *_ = prepared
-    skipped = find_migrations(restored, prepared.services) if restored else set()
-    if keeps_release:
-        skipped = find_skipped_migrations(view, prepared.services)
-    has_files = not (restored or keeps_release or _is_edit_of_checkout(view, prepared))
-    skipped_jobs = find_jobs_to_skip(view, prepared, vault, has_files=has_files, starts_stopped=not keeps_release)
-    skipped_jobs = {key: reason for key, reason in skipped_jobs.items() if key not in skipped}
+    skipped, skipped_jobs = _find_skipped(view, prepared, vault, restored, keeps_release=keeps_release)
     planner = _DeployPlanner(
         view,
         prepared,
@@ -192,6 +187,19 @@ def plan_deploy(
     steps = [*plan_new_volumes(view, prepared), *planner.steps]
     plan = DeployPlan(name=name, revision=revised.current_revision.number, changed=changed, steps=steps, notes=notes)
     return PlannedDeploy(plan, planner.changes, has_empty_volumes(detachments))
+
+
+def _find_skipped(
+    view: StoreView, prepared: PreparedDeployment, vault: Vault, restored: Revision | None, *, keeps_release: bool
+) -> tuple[set[str], dict[str, SkipReason]]:
+    """Return the migrations that a rollback skips or has skipped, and the other jobs that must not run again."""
+    migrations = find_migrations(restored, prepared.services) if restored else set()
+    if keeps_release:
+        migrations = find_skipped_migrations(view, prepared.services)
+
+    has_files = not (restored or keeps_release or _is_edit_of_checkout(view, prepared))
+    jobs = find_jobs_to_skip(view, prepared, vault, has_files=has_files, starts_stopped=not keeps_release)
+    return migrations, {key: reason for key, reason in jobs.items() if key not in migrations}
 
 
 def _is_edit_of_checkout(view: StoreView, prepared: PreparedDeployment) -> bool:

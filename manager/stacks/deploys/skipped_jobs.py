@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from common.model import Service
 from common.model.service import STOPPED_AS_FINISHED
-from manager.loops.services.rerun_facts import decide_reruns
 from manager.stacks.plans.object_plan import ObjectDeployPlan
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.spec_diff import FieldChange
@@ -18,6 +17,7 @@ from manager.stacks.revisions import find_stack
 from manager.stacks.services.projects import read_projects
 from manager.state.services.health import HEALTHY, assess_health
 from manager.state.services.rerun_decision import RerunRequest, SkipReason
+from manager.state.services.rerun_facts import decide_reruns
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
 

@@ -10,10 +10,10 @@ from common.compose.service_names import compose_service_key
 from common.errors import Conflict, InvalidArgument
 from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
-from manager.loops.services.stopped import disregard_finished_task, has_exited
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.state.services.dependencies import is_replacing_tasks
 from manager.state.services.released_ports import has_released_ports
+from manager.state.tasks.finished import disregard_finished_task, has_exited
 from manager.state.tasks.slots import (
     NOT_UNBLOCKED,
     IdGenerator,

@@ -10,11 +10,11 @@ from common.project_paths import path_of_volume
 from common.specs.anonymous_volumes import attached_volume_pattern, format_slot_labels, service_anonymous_volume_pattern
 from common.specs.volume_names import matches_mount_source
 from common.volume_retention import NamedVolume, VolumeScope, deletes_attached_volumes, deletes_named_volume
-from manager.loops.services.stopped import has_exited
 from manager.stacks.plans.volumes import stack_volume_names
 from manager.stacks.revisions import find_stack
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import Reference, ReferenceReason, find_references, referencing_services
+from manager.state.tasks.finished import has_exited
 from manager.state.tasks.slots import EXITED_STATES
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.volumes import find_volume_placement, has_replica, volumes_for_mount_source

@@ -13,7 +13,7 @@ Any other service starts as the command requests, with one exception:
 
 5. A service that would wait forever for a skipped job is skipped too.
 
-The decision only prevents starts. manager/loops/services/rerun_facts.py gathers the facts.
+The decision only prevents starts. manager/state/services/rerun_facts.py gathers the facts.
 """
 
 from __future__ import annotations

@@ -9,12 +9,12 @@ from common.model import Service, Stack
 from common.model.service import STOPPED_AS_CANCELED, STOPPED_AS_FINISHED, Dependency
 from common.model.stack import StackProject
 from common.one_off import ONE_OFF_LABEL
-from manager.loops.services.stopped import has_exited
 from manager.state.lookup import stack_name_of
 from manager.state.progress_lookup import find_service_stack, is_skipped_migration
 from manager.state.services.dependencies import is_blocked_by_stopped, resolve_dependency
 from manager.state.services.policy import is_exposed
 from manager.state.services.rerun_decision import RerunRequest, RunState, ServiceRunFacts, SkipReason, find_skipped_jobs
+from manager.state.tasks.finished import has_exited
 from manager.state.tasks.slots import awaits_dependencies, desired_replicas, restart_policy
 from manager.store.base import StoreView
 
