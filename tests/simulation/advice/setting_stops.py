@@ -259,7 +259,7 @@ SETTING_STOPS = [
         "took these variables from its shell",
         [
             keep_secret("shoal env set", Team.run_here),
-            Remedy("shoal up --yes", lambda team, text: team.run_here(f"{text} --wait -p shop"), lacks=SECRET),
+            Remedy("shoal stack sync --yes", Team.run_here, lacks=SECRET),
         ],
     ),
     Stop(
