@@ -28,8 +28,8 @@ from common.text.image_reference import ImageReference, parse_reference
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
 from manager.stacks.strict import is_stack_strict
+from manager.state.kept_images import runs_data_store_image
 from manager.state.previews.previews import find_group_of_stack
-from manager.state.services.kept_images import runs_data_store_image
 from manager.state.volumes.data_images import find_previous_images, has_service_data
 from manager.store.base import StoreView
 

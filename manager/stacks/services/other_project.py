@@ -13,7 +13,7 @@ from common.service_selection import describe_other_project
 from common.specs.bind_mounts import writable_host_paths
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.translate import PreparedDeployment
-from manager.state.services.software import are_data_store_servers, is_data_store
+from manager.state.software import are_data_store_servers, is_data_store
 from manager.store.base import StoreView
 from manager.store.indices import claimed_ports, port_key
 from manager.validation.web import have_conflicting_routes

@@ -23,7 +23,7 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployRejected
 from manager.state.lookup import redact_if_hidden, stack_name_of
-from manager.state.services.software import is_data_store
+from manager.state.software import is_data_store
 from manager.state.tasks.slots import is_task_stopped
 from manager.state.volumes.group_locations import find_task_nodes
 from manager.state.volumes.slot_pins import without_shared_paths

@@ -14,7 +14,7 @@ from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
-from manager.state.services.software import must_run_alone
+from manager.state.software import must_run_alone
 from manager.state.tasks.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 from manager.state.volumes.slot_pins import has_pinned_ports
 

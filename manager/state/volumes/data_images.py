@@ -9,7 +9,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import writable_host_paths
 from common.specs.project_mounts import is_unpinned_project_file
 from common.text.image_reference import parse_reference
-from manager.state.services.kept_images import find_image_to_record
+from manager.state.kept_images import find_image_to_record
 from manager.state.volumes.slot_pins import find_path_pins
 from manager.state.volumes.volumes import find_volume_placement, services_pinned_to_volume, volumes_for_mount_source
 from manager.store.base import StoreView

@@ -39,8 +39,8 @@ from common.specs.bind_mounts import (
     writable_host_paths,
 )
 from common.volume_inheritance import can_inherit, inheritable_versions
+from manager.state.kept_images import find_image_to_record
 from manager.state.lookup import node_name
-from manager.state.services.kept_images import find_image_to_record
 from manager.state.tasks.specs import host_mode_ports, is_replaced_version, task_spec
 from manager.state.volumes.slot_volumes import find_slot_placements, find_volume_heir
 from manager.store.base import StoreView

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from manager.state.services import kept_images, software
+from manager.state import kept_images, software
 
 PAGE = Path(__file__).parents[3] / "docs/reference/updates.md"
 LISTS = {

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from common.model import ContainerSpec, ServiceSpec, TaskSpec
 from common.specs.official_images import pinned_official_image
-from manager.state.services.software import is_data_store
+from manager.state.software import is_data_store
 
 # These are not among DATA_STORE_IMAGES, which would also change the update order and the refusals of stacks that are not strict.
 OTHER_DATA_STORE_IMAGES = {
