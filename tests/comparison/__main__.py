@@ -20,6 +20,7 @@ from tests.comparison.swarm.generate import generate_swarm_steps
 from tests.comparison.swarm.runner import SwarmRunner
 from tests.comparison.swarm.targets import start_swarm_targets
 from tests.comparison.targets import Target
+from tests.comparison.two_projects import generate_two_project_steps
 from tests.harness.conda import install_package
 
 
@@ -41,6 +42,8 @@ def parse_arguments() -> argparse.Namespace:
 def generate_compose_steps(seed: int, length: int) -> list[str]:
     if seed % 3 == 0:
         return generate_script_steps(seed, length)
+    if seed % 3 == 1:
+        return generate_two_project_steps(seed, length)
     return generate_steps(seed, length)
 
 
@@ -90,7 +93,7 @@ def main() -> int:
 
     print_counts(outcomes, is_swarm=options.swarm)
     steps = [step for outcome in outcomes for step in outcome.performed]
-    commands = sum(step.startswith(("compose", "stack", "service")) for step in steps)
+    commands = sum(step.startswith(("compose", "stack", "service", "apply", "rollback")) for step in steps)
     failures = sum(outcome.error is not None for outcome in outcomes)
     elapsed = time.monotonic() - start
     print(f"{len(steps)} steps ({commands} commands) in {elapsed:.0f}s: {failures} of {len(outcomes)} sequences differ")

@@ -1,13 +1,14 @@
 """Describes a Compose command, and the services that its files and profiles select."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Self
 
-from tests.comparison.project import SECOND_FILE, SECOND_SERVICES, TEST_FILE, TEST_SERVICES, Project, is_named_volume
+from tests.comparison.deploys import Deploy, identify_file
+from tests.comparison.project import MAIN_FILE, OVERRIDE_FILE, Project
 
-_VERBS_WITHOUT_FILES = ("down", "stop", "start", "restart", "rm", "logs", "volumes")
+_VERBS_WITHOUT_FILES = ("down", "stop", "kill", "start", "restart", "rm", "logs", "volumes")
 
 
 @dataclass
@@ -22,18 +23,20 @@ class Command:
     selected: set[str] = field(default_factory=set)  # the named services, or else those of the active profiles
     dependencies: set[str] = field(default_factory=set)  # of the selected services
     volumes: set[str] = field(default_factory=set)  # the named volumes that the files give the selected services
-    files: set[str] = field(default_factory=set)  # given with -f
+    active: set[str] = field(default_factory=set)  # the services of the active profiles
+    deploys: dict[str, Deploy] = field(default_factory=dict)  # what the command would deploy each service from
+    files: set[str] = field(default_factory=set)  # the files that it reads, see `identify_file`
+    declarations: dict[str, set[str]] = field(default_factory=dict)  # the services of each existing file, read or not
     ignores_files: bool = False  # -p without -f selects everything that is deployed
+
+    @property
+    def is_start_without_files(self) -> bool:
+        return self.verb in ("start", "restart") and self.ignores_files and not self.named
 
     def is_in_project(self, service: str) -> bool:
         return split_service_name(service)[0] == self.project
 
-    def is_from_other_files(self, service: str) -> bool:
-        """Return whether the service belongs to the other of the two projects that share a name and a directory."""
-        is_second = split_service_name(service)[1] in SECOND_SERVICES
-        return not self.ignores_files and is_second != (SECOND_FILE in self.files)
-
-    def is_orphan(self, service: str) -> bool:
+    def is_undeclared(self, service: str) -> bool:
         return self.is_in_project(service) and service not in self.defined
 
     def describe_kind(self) -> str:
@@ -57,25 +60,40 @@ def split_service_name(service: str) -> tuple[str, str]:
 
 
 def parse_command(project: Project, arguments: Sequence[str]) -> Command:
-    options = defaultdict(set)
+    """The arguments name files by their current names."""
+    options = defaultdict(list)
     while arguments[0].startswith("-"):
-        options[arguments[0]].add(arguments[1])
+        options[arguments[0]].append(arguments[1])
         arguments = arguments[2:]
     [name] = options["-p"] or [project.name]
 
-    contents = {TEST_FILE: TEST_SERVICES, SECOND_FILE: SECOND_SERVICES, "compose.yaml": project.services}
-    files = [content for file, content in contents.items() if file in (options["-f"] or ["compose.yaml"])]
-    definitions = [definition for content in files for definition in content.items()]
+    contents = project.list_compose_files()
+    files = options["-f"] or [project.file_names[MAIN_FILE]]
+    definitions = [definition for file in files for definition in contents[file].items()]
     services = dict(definitions)
+    active = {key for key, service in services.items() if service.profile in ("", *options["--profile"])}
 
     verb, *words = arguments
     flags = {word for word in words if word.startswith("-")}
     named = set(words) - flags - {"report"}
-    selected = named or {key for key, service in services.items() if service.profile in ("", *options["--profile"])}
-    dependencies = {services[key].dependency for key in selected & services.keys()} - {""}
-    groups = [{f"{name}_{key}" for key in keys} for keys in (named, services, selected, dependencies)]
+    selected = named or active
+    dependencies = {service.dependency for key, service in definitions if key in selected} - {""}
 
-    sources = {source for key, service in definitions if key in selected for source in service.mounts.values()}
-    volumes = {project.resolve_volume(source, name) for source in sources if is_named_volume(source)}
-    ignores_files = bool(options["-p"]) and not options["-f"] and verb in _VERBS_WITHOUT_FILES
-    return Command(name, verb, flags, *groups, volumes=volumes, files=options["-f"], ignores_files=ignores_files)
+    def qualify(keys: Iterable[str]) -> set[str]:
+        return {f"{name}_{key}" for key in keys}
+
+    command = Command(name, verb, flags, qualify(named), qualify(services), qualify(selected), qualify(dependencies))
+    command.active = qualify(active)
+    command.files = set(map(identify_file, files))
+    command.declarations = {identify_file(file): qualify(keys) for file, keys in contents.items()}
+    command.ignores_files = bool(options["-p"]) and not options["-f"] and verb in _VERBS_WITHOUT_FILES
+
+    rendered = project.render()
+    documents = tuple(rendered[file] for file in options["-f"] or (*files, OVERRIDE_FILE) if file in rendered)
+    for key, service in definitions:
+        sources = frozenset(identify_file(file) for file in files if key in contents[file])
+        has_password = any(each.has_password for other, each in definitions if other == key)
+        command.deploys[f"{name}_{key}"] = Deploy(sources, documents, rendered.get(".env", ""), has_password)
+        if key in selected:
+            command.volumes |= {project.resolve_volume(source, name) for source in service.list_named_volumes()}
+    return command

@@ -8,19 +8,22 @@ import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.comparison.project import CONFIG_PATH, DATA_PATHS, IMAGE_VOLUMES, RESTORE_COMMAND
+from tests.comparison.project import CONFIG_PATH, DATA_PATHS, IMAGE_VOLUMES, PASSWORD, RESTORE_COMMAND
 from tests.harness.images import archive, busybox_layer, layer
 
 NAMESPACE_KINDS = ("net", "ipc", "pid")
+_SECRETS_PATH = "/run/secrets"
 _REPORT_SCRIPT = f"""#!/bin/sh
 echo "image $(cat /image)"
-echo "environment $VALUE"
+echo "environment $VALUE${PASSWORD}"
+for file in {_SECRETS_PATH}/*; do [ ! -f $file ] || echo "secrets ${{file##*/}}=$(cat $file)"; done
 for file in {CONFIG_PATH}/*; do [ ! -f $file ] || echo "files ${{file##*/}}=$(cat $file)"; done
 for path in {" ".join(DATA_PATHS)}; do for file in $path/*; do [ ! -f $file ] || echo "tokens $file"; done; done
 """
 _START_COMMAND = "/bin/start"
 _START_SCRIPT = """#!/bin/sh
 for path; do echo started >> $path/.log; done
+[ -z "$PORT" ] || httpd -p $PORT -h /bin
 exec sleep 1d
 """
 _RESTORE_SCRIPT = """#!/bin/sh
@@ -33,9 +36,11 @@ class ContainerView:
     image: str
     environment: str
     files: set[str]  # NAME=CONTENT
+    secrets: set[str]  # likewise
     tokens: set[str]  # paths
     root: Path = Path()
     volumes: dict[str, str] = field(default_factory=dict)  # by target; "" for a bind mount
+    read_only_paths: set[str] = field(default_factory=set)
     has_volumes_from: bool = False
     networks: set[str] = field(default_factory=set)
     namespaces: dict[str, str] = field(default_factory=dict)  # their identities, by kind
@@ -48,6 +53,9 @@ class ContainerView:
         if not volume or "_path." in volume:
             return "project path"
         return "anonymous" if is_anonymous_volume(volume) else volume
+
+    def can_write(self, volume: str) -> bool:
+        return any(name == volume and path not in self.read_only_paths for path, name in self.volumes.items())
 
     def find_token(self, token: str) -> tuple[str, ...]:
         """Return the directories in which the container sees the token."""
@@ -74,14 +82,16 @@ def read_container(inspected: dict) -> ContainerView:
     """Read a running container through /proc, which is much cheaper than an exec. Raises OSError if it exits."""
     process = Path("/proc", str(inspected["State"]["Pid"]))
     root = process / "root"
-    variables = (process / "environ").read_text().split("\0")
+    variables = dict(re.findall(r"([^\0=]+)=([^\0]*)", (process / "environ").read_text()))
     return ContainerView(
-        environment="".join(entry.removeprefix("VALUE=") for entry in variables if entry.startswith("VALUE=")),
+        environment=variables.get("VALUE", "") + variables.get(PASSWORD, ""),
+        secrets={f"{file.name}={file.read_text()}" for file in root.glob(f".{_SECRETS_PATH}/*")},
         files={f"{file.name}={file.read_text()}" for file in root.glob(f".{CONFIG_PATH}/*")},
         tokens={f"{path}/{file.name}" for path in DATA_PATHS for file in root.glob(f".{path}/*")},
         image=(root / "image").read_text(),
         root=root,
         volumes={mount["Destination"]: mount.get("Name", "") for mount in inspected["Mounts"]},
+        read_only_paths={mount["Destination"] for mount in inspected["Mounts"] if not mount["RW"]},
         has_volumes_from=bool(inspected["HostConfig"].get("VolumesFrom")),
         networks=set(inspected["NetworkSettings"]["Networks"] or ()) - {"ingress"},
         namespaces={kind: os.readlink(process / "ns" / kind) for kind in NAMESPACE_KINDS},
@@ -100,5 +110,6 @@ def parse_report(output: str) -> ContainerView | None:
         image="".join(find_values("image")),
         environment="".join(find_values("environment")),
         files=find_values("files"),
+        secrets=find_values("secrets"),
         tokens=find_values("tokens"),
     )

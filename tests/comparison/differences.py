@@ -1,14 +1,16 @@
 """The accepted differences from Docker Compose and Swarm, each with its sentence in the manual.
 
-`limits` overrides this table: no difference can excuse lost data, or a service that was stopped without being named.
+`limits` overrides this table: no difference can excuse lost data, a silent stop, or most stops in a strict stack.
 """
 
 from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.comparison.history import NodeHistory
-from tests.comparison.limits import is_inexcusable, is_reset_without_files
+from tests.comparison.limits import is_inexcusable, is_protected_stop, is_reset_without_files
 from tests.comparison.mismatches import Check
+from tests.comparison.ownership import is_in_other_project, is_orphan
+from tests.comparison.ports import find_port_holders, find_rejected_ports
 from tests.comparison.project import RESTORE_JOB
 
 
@@ -21,23 +23,94 @@ class Difference(NamedTuple):
     is_swarm: bool = False  # applies to Swarm steps instead of Compose's
 
 
-def orphan_is_removed(check: Check, node: NodeHistory) -> bool:
-    is_removed = check.shoal == "absent" and node.command.verb == "up"
-    if node.is_development or node.command.is_from_other_files(check.service):
-        return False
-    return is_removed and node.command.is_orphan(check.service)
-
-
-def command_covers_whole_stack(check: Check, node: NodeHistory) -> bool:
+def _is_also_covered(service: str, node: NodeHistory) -> bool:
+    """Return whether a command without names covers the service, although Compose does not select it."""
     command = node.command
-    if command.named or check.service in command.selected or not command.is_in_project(check.service):
+    if command.named or service in command.selected or not command.is_in_project(service):
         return False
-    if command.verb == "down" and command.is_orphan(check.service) and node.is_development:
+    return not is_in_other_project(service, node)
+
+
+def _has_warned_if_needed(service: str, node: NodeHistory) -> bool:
+    """A script that stops what a strict stack would keep must learn of that setting."""
+    return not is_protected_stop(service, node) or "strict" in node.result.output
+
+
+def orphan_is_removed(check: Check, node: NodeHistory) -> bool:
+    is_removed = check.shoal == "absent" and node.command.verb == "up" and not node.is_development
+    return is_removed and is_orphan(check.service, node) and _is_also_covered(check.service, node)
+
+
+def service_of_linked_file_is_removed(check: Check, node: NodeHistory) -> bool:
+    is_removed = check.shoal == "absent" and node.command.verb == "up" and not node.is_development
+    if not is_removed or not node.command.is_undeclared(check.service) or is_orphan(check.service, node):
         return False
-    if command.is_from_other_files(check.service):
+    return _is_also_covered(check.service, node) and _has_warned_if_needed(check.service, node)
+
+
+def stop_covers_unselected_service(check: Check, node: NodeHistory) -> bool:
+    command = node.command
+    if command.verb == "down" and command.is_undeclared(check.service) and node.is_development:
         return False
-    results = {"down": "absent", "rm": "absent", "stop": "stopped", "start": "1 running", "restart": "1 running"}
-    return check.shoal == results.get(command.verb)
+    results = {"down": "absent", "rm": "absent", "stop": "stopped", "kill": "stopped"}
+    if check.shoal != results.get(command.verb):
+        return False
+    return _is_also_covered(check.service, node) and _has_warned_if_needed(check.service, node)
+
+
+def start_covers_unselected_service(check: Check, node: NodeHistory) -> bool:
+    """It must have a restart policy, have been stopped together with the others, or be needed by a running service."""
+    service = check.service
+    if (
+        node.command.verb not in ("start", "restart")
+        or check.shoal != "1 running"
+        or not _is_also_covered(service, node)
+    ):
+        return False
+    is_needed = any(service in node.now.dependencies[each] for each in node.now.running)
+    return is_needed or service in node.before.restartable | node.suspended
+
+
+def stopped_service_needs_enabling(check: Check, node: NodeHistory) -> bool:
+    """Without files, Compose starts every container."""
+    service = check.service
+    if not node.command.is_start_without_files or check.shoal != "stopped":
+        return False
+    if service in node.just_enabled and not node.just_enabled.isdisjoint(
+        filter(node.command.is_in_project, node.now.running)
+    ):
+        return False
+    return service not in {*node.before.running, *node.before.restartable, *node.suspended}
+
+
+def port_clash_changes_nothing(check: Check, node: NodeHistory) -> bool:
+    """Compose deploys what it can."""
+    has_failed_too = bool(find_rejected_ports(node.docker_result))
+    return has_failed_too and _is_rejected_for_port(node)
+
+
+def stopped_service_keeps_port(check: Check, node: NodeHistory) -> bool:
+    holders = find_port_holders(node.before, node.result)
+    if node.is_development or not holders or not _is_rejected_for_port(node):
+        return False
+    return holders.isdisjoint(node.docker_before.running)
+
+
+def _is_rejected_for_port(node: NodeHistory) -> bool:
+    is_unchanged = node.now.services == node.before.services and all(
+        node.before.list_roots(service) == node.now.list_roots(service) for service in node.before.services
+    )
+    return bool(find_rejected_ports(node.result)) and is_unchanged
+
+
+def port_is_taken_over(check: Check, node: NodeHistory) -> bool:
+    """Compose fails, because it keeps the service that has the port."""
+    holders = find_port_holders(node.docker_before, node.docker_result)
+    if node.result.code or not holders or not holders.isdisjoint(node.now.running):
+        return False
+    if check.service in holders:
+        return node.command.verb == "up" and not node.command.named and _has_warned_if_needed(check.service, node)
+    return check.aspect == "exit code" or check.service in node.command.selected | node.command.dependencies
 
 
 def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
@@ -87,7 +160,7 @@ def run_keeps_deployed_dependency(check: Check, node: NodeHistory) -> bool:
 
 
 def files_wait_for_deploy(check: Check, node: NodeHistory) -> bool:
-    return node.is_remote and not node.has_deployed(check.service)
+    return node.is_remote and (node.command.verb == "rollback" or not node.has_deployed(check.service))
 
 
 def other_files_need_confirmation(check: Check, node: NodeHistory) -> bool:
@@ -199,15 +272,18 @@ def reset_keeps_undeployed_volume(check: Check, node: NodeHistory) -> bool:
 
 
 def finished_job_holds_no_volume(check: Check, node: NodeHistory) -> bool:
-    """Compose keeps the job's container, and only therefore the volume."""
+    """Compose keeps the job's container, and only therefore the volume, to which an enabled service writes."""
     job = f"{node.command.project}_{RESTORE_JOB}"
-    users = node.docker_now.volume_users[node.tokens[check.token].source] & node.before.services
-    return not check.shoal and users == {job} and job in node.command.defined - node.command.selected
+    volume = node.tokens[check.token].source
+    users = node.docker_now.volume_users[volume] & node.before.services
+    if check.shoal or users != {job} or job not in node.command.defined - node.command.selected:
+        return False
+    return not node.list_volume_writers(volume).isdisjoint(node.command.selected)
 
 
 def finished_job_is_not_rerun(check: Check, node: NodeHistory) -> bool:
     """Without files, Compose knows no profiles, and runs the restore job again."""
-    return node.command.verb in ("start", "restart") and node.command.ignores_files and not node.command.named
+    return node.command.is_start_without_files
 
 
 def namespace_is_rejoined(check: Check, node: NodeHistory) -> bool:
@@ -313,11 +389,40 @@ DIFFERENCES = (
         orphan_is_removed, ("state",), "stacks.md", "Services that are not in the file are removed", diverges=True
     ),
     Difference(
-        command_covers_whole_stack,
+        service_of_linked_file_is_removed,
+        ("state",),
+        "service-selection.md",
+        "In any other stack, a script gets a warning, and the service is removed.",
+        diverges=True,
+    ),
+    Difference(
+        stop_covers_unselected_service,
         ("state",),
         "compose-commands.md",
         "Without names, they include inactive profiles and orphans",
         diverges=True,
+    ),
+    Difference(
+        start_covers_unselected_service,
+        ("state",),
+        "service-selection.md",
+        "A stopped service that has a restart policy starts, and so does one that was running when a `stop`",
+        diverges=True,
+    ),
+    Difference(
+        stopped_service_needs_enabling,
+        ("state",),
+        "service-selection.md",
+        "It is **canceled** if it has no restart policy",
+        diverges=True,
+    ),
+    Difference(port_clash_changes_nothing, ("exit code", "state"), "stacks.md", "because a port is in use"),
+    Difference(stopped_service_keeps_port, ("exit code", "state"), "development.md", "It keeps its published ports."),
+    Difference(
+        port_is_taken_over,
+        ("exit code", "state"),
+        "service-selection.md",
+        "`up` replaces a service whose published port or route it takes over",
     ),
     Difference(
         orphan_can_be_named,
@@ -356,7 +461,7 @@ DIFFERENCES = (
     ),
     Difference(
         run_keeps_deployed_dependency,
-        ("image", "environment", "mount", "visible data"),
+        ("image", "environment", "secrets", "ports", "mount", "visible data"),
         "compose-commands.md",
         "Unchanged; use `shoal up SERVICE`",
         diverges=True,
@@ -377,7 +482,7 @@ DIFFERENCES = (
     ),
     Difference(
         network_in_use_is_kept,
-        ("exit code", "state", "networks", "image", "environment", "mount", "visible data"),
+        ("exit code", "state", "networks", "image", "environment", "secrets", "ports", "mount", "visible data"),
         "development.md",
         "unless anything outside the deploy uses it",
         diverges=True,
@@ -426,13 +531,16 @@ DIFFERENCES = (
         "With names, it deletes only those that the deployed services mount.",
     ),
     Difference(
-        finished_job_is_not_rerun, ("intact data",), "service-selection.md", "use the profiles of the last deploy"
+        finished_job_is_not_rerun,
+        ("intact data",),
+        "service-selection.md",
+        "The command has no files, the last deploy of the job's",
     ),
     Difference(
         finished_job_holds_no_volume,
         ("stored data",),
         "stacks.md",
-        "An inactive service that has exited does not protect a volume that an enabled service mounts too.",
+        "protects its volume unless a deployed, enabled service mounts it without `:ro`",
     ),
     Difference(
         reset_deletes_detached_volume,

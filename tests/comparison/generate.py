@@ -11,7 +11,6 @@ from tests.comparison.project import (
     IMAGE_VOLUMES,
     RESTORE_JOB,
     SECOND_FILE,
-    SECOND_SERVICES,
     TEST_FILE,
     Project,
 )
@@ -145,7 +144,7 @@ class StepGenerator:
 
     def _add_neighbor(self) -> None:
         options = self._choose(NEIGHBORS)
-        services = SECOND_SERVICES if SECOND_FILE in options else ()
+        services = self._projects[0].second_services if SECOND_FILE in options else ()
         self.steps += [f"compose {options} up -d", "write"]
         while self._happens(0.6):
             self.steps.append(f"compose {options} {self._choose(OTHER_COMMANDS, services)}")
@@ -184,7 +183,7 @@ class StepGenerator:
     def _happens(self, probability: float) -> bool:
         return self._random.random() < probability
 
-    def _choose(self, templates: dict[str, int], services: Iterable[str] = ()) -> str:
+    def _choose(self, templates: dict[str, int], services: Iterable[str] = (), **values: str) -> str:
         project = self._projects[0]
         choice = self._random.choice
         servers = sorted(project.services.keys() - {RESTORE_JOB})
@@ -203,13 +202,20 @@ class StepGenerator:
             declared_volume=choice(sorted(project.volumes) or VOLUMES),
             removable_volume=choice(sorted(project.volumes - {"external"}) or ["data"]),
             number=len(self.steps),
+            **values,
         )
+
+
+def is_strict_seed(seed: int) -> bool:
+    return seed % 4 in (0, 3)
 
 
 def generate_steps(seed: int, length: int) -> list[str]:
     generator = StepGenerator(seed)
     if seed % 2:
         generator.steps.append("servers")
+    if is_strict_seed(seed):
+        generator.steps.append("strict")
     generator.add_first_deploy()
     while len(generator.steps) < length:
         generator.add_round()

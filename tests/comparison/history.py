@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from tests.comparison.command import Command
 from tests.comparison.containers import ContainerView
+from tests.comparison.deploys import Deploy, Revision
 from tests.comparison.mismatches import Check
 from tests.comparison.targets import Observation, Result
 
@@ -37,6 +38,8 @@ class NodeHistory:
     name: str
     tokens: dict[str, Token] = field(default_factory=dict)  # those written both on Docker and on this node
 
+    is_strict: bool = False
+
     # The current step
     command: Command = field(default_factory=Command)
     result: Result = field(default_factory=Result)
@@ -53,6 +56,13 @@ class NodeHistory:
     accepted: dict[Check, str] = field(default_factory=dict)  # the difference behind each mismatch that still holds
     diverged: dict[str, str] = field(default_factory=dict)  # the difference that affects a service until its next `up`
     spared: dict[str, str] = field(default_factory=dict)  # the difference that ran a service while Swarm could not
+    deploys: dict[str, Deploy] = field(default_factory=dict)  # of the existing services
+    revisions: dict[str, list[Revision]] = field(default_factory=dict)  # by stack, ending with the current one
+    enabled: set[str] = field(
+        default_factory=set
+    )  # the services that the last deploy of their project may have enabled
+    just_enabled: set[str] = field(default_factory=set)  # those of their stack's last deploy, if it named no services
+    suspended: set[str] = field(default_factory=set)  # the services that a command without names stopped as they ran
 
     @property
     def is_development(self) -> bool:
@@ -83,6 +93,9 @@ class NodeHistory:
         self.diverged = {service: name for service, name in self.diverged.items() if not self.has_deployed(service)}
 
     def end_step(self, mismatches: dict[Check, str]) -> None:
+        self._record_deploys()
+        self._record_enabled()
+        self._record_stops()
         self.before = self.now
         self.docker_before = self.docker_now
         affected = self.spared.keys() | self.docker_now.rejected
@@ -102,10 +115,58 @@ class NodeHistory:
         hidden = self.docker_now.services - running
         self.accepted = {check: name for check, name in self.accepted.items() if check.service in hidden} | mismatches
 
-    def has_deployed(self, service: str) -> bool:
-        """Return whether this step is a successful `up` that includes the service."""
+    def _record_deploys(self) -> None:
         command = self.command
-        return command.verb == "up" and self.result.code == 0 and service in command.selected | command.dependencies
+        deployed = set(filter(self.has_deployed, command.deploys)) | (self.now.services - self.before.services)
+        if command.verb == "run" and not self.is_remote and self.result.code == 0:
+            deployed |= command.dependencies
+
+        self.deploys |= {service: deploy for service, deploy in command.deploys.items() if service in deployed}
+        self.deploys = {service: deploy for service, deploy in self.deploys.items() if service in self.now.services}
+
+    def _record_enabled(self) -> None:
+        command = self.command
+        if command.verb not in ("up", "run", "rollback"):
+            return
+
+        self.just_enabled -= set(filter(command.is_in_project, self.just_enabled))
+        if command.verb == "up" and self.result.code == 0 and not command.named:
+            own = {service for service, deploy in self.deploys.items() if deploy.files <= command.files}
+            self.enabled -= command.defined | set(filter(command.is_in_project, own))
+            self.just_enabled |= command.active
+        self.enabled |= command.active
+
+    def _record_stops(self) -> None:
+        if self.command.verb and not self.command.named:
+            self.suspended |= self.before.running.keys()
+        self.suspended -= self.now.running.keys()
+
+    def record_revision(self, number: int, password: str) -> None:
+        """Record the stack's state after this step, if its revision is new or was deployed again."""
+        command = self.command
+        known = self.revisions.get(command.project, [])
+        deploys = {service: deploy for service, deploy in self.deploys.items() if command.is_in_project(service)}
+        if known and known[-1].number == number:
+            known[-1].deploys |= deploys
+            known[-1].enabled |= self.enabled & deploys.keys()
+            return
+
+        earlier = [revision for revision in known if revision.number < number]
+        is_new_password = command.verb in ("apply", "rollback") and bool(known) and known[-1].password != password
+        current = (
+            [Revision(number, deploys, self.enabled & deploys.keys(), password, is_new_password)] if number else []
+        )
+        self.revisions[command.project] = earlier + current
+
+    def has_deployed(self, service: str) -> bool:
+        """Return whether this step is a successful `up` or rollback that includes the service."""
+        command = self.command
+        is_deploy = command.verb in ("up", "rollback") and self.result.code == 0
+        return is_deploy and service in command.selected | command.dependencies
+
+    def has_stopped(self, service: str) -> bool:
+        """Return whether this step has stopped a service that Docker keeps running."""
+        return service in self.docker_now.running and service in self.before.running.keys() - self.now.running.keys()
 
     def count_kept_tasks(self, service: str) -> tuple[int, int]:
         """Return how many of the service's containers have survived this step, on Docker and on the node."""
@@ -124,6 +185,10 @@ class NodeHistory:
     def list_volume_users(self, volume: str) -> set[str]:
         """Return the services that mounted the named volume before this step."""
         return {service for service, container in self.last_containers.items() if volume in container.volumes.values()}
+
+    def list_volume_writers(self, volume: str) -> set[str]:
+        """Return the services that could write to the named volume before this step."""
+        return {service for service, container in self.last_containers.items() if container.can_write(volume)}
 
     def was_attached(self, token: str) -> bool:
         """Return whether the service that wrote the token still had it before this step."""

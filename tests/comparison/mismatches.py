@@ -54,6 +54,9 @@ def compare_observations(docker: Observation, shoal: Observation) -> Iterator[Ch
             )
 
     running = sorted(docker.running.keys() & shoal.running.keys())
+    for service in running:
+        if docker.ports.get(service) or shoal.ports.get(service):
+            yield Check("ports", docker.ports.get(service, ()), shoal.ports.get(service, ()), service)
     for service, kind in product(running, NAMESPACE_KINDS):
         peers = [
             tuple(other for other in running if side.shares_namespace(service, other, kind)) for side in (docker, shoal)
@@ -66,5 +69,7 @@ def _compare_containers(docker: ContainerView, shoal: ContainerView, **subject) 
     yield Check("environment", docker.environment, shoal.environment, **subject)
     if docker.files or shoal.files:
         yield Check("files", tuple(sorted(docker.files)), tuple(sorted(shoal.files)), **subject)
+    if docker.secrets or shoal.secrets:
+        yield Check("secrets", tuple(sorted(docker.secrets)), tuple(sorted(shoal.secrets)), **subject)
     for token in sorted({PurePath(path).name for path in docker.tokens | shoal.tokens}):
         yield Check("visible data", docker.find_token(token), shoal.find_token(token), token=token, **subject)

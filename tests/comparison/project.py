@@ -3,6 +3,7 @@
 import json
 from copy import deepcopy
 from dataclasses import dataclass, field
+from itertools import count
 from typing import Any
 
 IMAGE_VOLUMES = {"plain": (), "plain2": (), "store": ("/data",), "store2": ("/data",), "moved": ("/state",)}
@@ -12,9 +13,17 @@ RESTORE_COMMAND = "/bin/restore"
 ANONYMOUS = "anonymous"
 BIND_SOURCE = "./uploads"
 SHARING_KEYS = ("network_mode", "ipc", "pid", "volumes_from")
+MAIN_FILE = "compose.yaml"  # in a step, this name and SECOND_FILE stand for the file's current name
+OVERRIDE_FILE = "compose.override.yaml"
 TEST_FILE = "compose.test.yaml"  # works alone, and on top of compose.yaml
-SECOND_FILE = "compose.monitoring.yaml"  # a second project: it shares no service with the other files
+SECOND_FILE = "compose.monitoring.yaml"  # a second project: at first, it shares no service with the other files
+DEFAULT_NAMES = (MAIN_FILE, "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+SECOND_NAMES = (SECOND_FILE, "monitoring.yaml")
+SECRET_KEY = "password"  # both projects use this key, for different files
+PASSWORD = "PASSWORD"  # the stored variable
+PORTS_PER_PROJECT = 10
 RESTORE_JOB = "seed"  # overwrites the data in its volume, and exits
+_first_ports = count(10000, PORTS_PER_PROJECT)  # concurrent sequences share the daemons
 
 
 @dataclass
@@ -29,17 +38,28 @@ class Service:
     restart: str = "no"
     command: str = ""
     replicas: int = 1  # only in a stack file
+    port: int = 0
+    has_secret: bool = False
+    has_password: bool = False
+    is_reader: bool = False  # mounts its named volumes read-only
 
     def render(self) -> dict[str, Any]:
         rendered = {
             "image": f"localhost/{self.image}",
             "pull_policy": "never",
             "environment": {"VALUE": self.value},
-            "volumes": [_render_mount(source, target) for target, source in sorted(self.mounts.items())],
+            "volumes": [self._render_mount(source, target) for target, source in sorted(self.mounts.items())],
             "profiles": [self.profile] if self.profile else [],
             "restart": self.restart,
             "ipc": "shareable",
         }
+        if self.has_password:
+            rendered["environment"][PASSWORD] = f"${{{PASSWORD}:-none}}"
+        if self.has_secret:
+            rendered["secrets"] = [SECRET_KEY]
+        if self.port and self.shared != "network_mode":
+            rendered["environment"]["PORT"] = "80"
+            rendered["ports"] = [f"{self.port}:80"]
         if self.command:
             rendered["command"] = [self.command]
         if self.joins_bridge and self.shared != "network_mode":
@@ -52,19 +72,22 @@ class Service:
             rendered["depends_on"] = [self.dependency]
         return rendered
 
+    def list_named_volumes(self) -> set[str]:
+        return set(filter(is_named_volume, self.mounts.values()))
 
-def _render_mount(source: str, target: str) -> str:
-    if source == ANONYMOUS:
-        return target
-    if source == BIND_SOURCE:  # on a remote node, two stacks cannot share a project path
-        return f"{source}-${{COMPOSE_PROJECT_NAME}}:{target}"
-    if target == CONFIG_PATH:
-        return f"{source}:{target}:ro"
-    return f"{source}:{target}"
+    def _render_mount(self, source: str, target: str) -> str:
+        if source == ANONYMOUS:
+            return target
+        if source == BIND_SOURCE:  # on a remote node, two stacks cannot share a project path
+            return f"{source}-${{COMPOSE_PROJECT_NAME}}:{target}"
+        if target == CONFIG_PATH or self.is_reader:
+            return f"{source}:{target}:ro"
+        return f"{source}:{target}"
 
 
+_REVERTED_FIELDS = ("services", "second_services", "file_names", "volumes", "files", "_overrides")
 TEST_SERVICES = {"web": Service("plain", {"/state": "scratch"}, value="test")}
-SECOND_SERVICES = {"monitor": Service("store", {"/state": "metrics"}, value="second")}
+_SECRET_FILES = {"main.secret": "of the application", "second.secret": "of the monitoring"}
 
 
 class Project:
@@ -73,36 +96,44 @@ class Project:
     def __init__(self, prefix: str, name: str) -> None:
         self.name = f"{prefix}-{name}"
         self.services = {"web": Service("plain"), "db": Service("store")}
+        self.second_services = {"monitor": Service("store", {"/state": "metrics"}, value="second")}
+        self.file_names = {MAIN_FILE: MAIN_FILE, SECOND_FILE: SECOND_FILE, TEST_FILE: TEST_FILE}
         self.volumes: set[str] = set()
         self.files = {"conf/base": "0"}
         self._is_internal = False
         self._prefix = prefix
+        self._first_port = next(_first_ports)
         self._overrides: dict[str, str] = {}
         self._dropped: dict[str, Service] = {}
         self._history: list[Any] = []
 
     def edit(self, name: str, *arguments: str) -> None:
         if name != "revert":
-            self._history.append(deepcopy((self.services, self.volumes, self.files, self._overrides)))
+            self._history.append(deepcopy({field: getattr(self, field) for field in _REVERTED_FIELDS}))
         getattr(self, f"edit_{name.replace('-', '_')}")(*arguments)
 
+        _make_valid(self.services)
+        _make_valid(self.second_services)
         for service in self.services.values():
-            dependency = self.services.get(service.dependency)
-            if dependency is None or dependency.profile or dependency.dependency:
-                service.dependency = ""  # keeps the file valid
-                service.shared = ""
-            self.volumes.update(filter(is_named_volume, service.mounts.values()))
+            self.volumes.update(service.list_named_volumes())
+
+    def list_compose_files(self) -> dict[str, dict[str, Service]]:
+        """Return the services of each file, by its current name. The second file is deleted while it has none."""
+        contents = {MAIN_FILE: self.services, TEST_FILE: TEST_SERVICES, SECOND_FILE: self.second_services}
+        return {self.file_names[file]: services for file, services in contents.items() if services}
 
     def render(self) -> dict[str, str]:
         """Return the content of each file."""
-        files = dict(self.files)
-        files["compose.yaml"] = self._render_file(self.services, self.volumes)
-        files[TEST_FILE] = self._render_file(TEST_SERVICES, {"scratch"})
-        files[SECOND_FILE] = self._render_file(SECOND_SERVICES, {"metrics"})
+        files = self.files | _SECRET_FILES
+        files[self.file_names[MAIN_FILE]] = self._render_file(self.services, self.volumes, "main.secret")
+        files[TEST_FILE] = self._render_file(TEST_SERVICES, {"scratch"}, "main.secret")
+        if self.second_services:
+            volumes = {name for service in self.second_services.values() for name in service.list_named_volumes()}
+            files[self.file_names[SECOND_FILE]] = self._render_file(self.second_services, volumes, "second.secret")
         overridden = sorted(self._overrides.keys() & self.services.keys())
         if overridden:
             services = {name: {"environment": {"VALUE": self._overrides[name]}} for name in overridden}
-            files["compose.override.yaml"] = json.dumps({"services": services})
+            files[OVERRIDE_FILE] = json.dumps({"services": services})
         return files
 
     def resolve_volume(self, key: str, stack: str) -> str:
@@ -115,7 +146,7 @@ class Project:
         }
         return {name: options.get(name, {}) for name in sorted(volumes)}
 
-    def _render_file(self, services: dict[str, Service], volumes: set[str]) -> str:
+    def _render_file(self, services: dict[str, Service], volumes: set[str], secret_file: str) -> str:
         document = {
             "services": {name: service.render() for name, service in services.items()},
             "volumes": self._render_volumes(volumes),
@@ -124,19 +155,24 @@ class Project:
                 "outside": {"name": f"{self._prefix}-outside", "external": True},
             },
         }
+        for name, service in services.items():
+            if service.has_secret:
+                document["secrets"] = {SECRET_KEY: {"file": secret_file}}
+                document["services"][name]["labels"] = {"secret": secret_file}  # or Compose would keep the container
         return json.dumps(document, indent=2)
 
     def _find(self, name: str) -> Service:
-        return self.services.get(name, Service("plain"))
+        return (self.second_services | self.services).get(name, Service("plain"))
 
     def edit_revert(self) -> None:
         if self._history:
-            self.services, self.volumes, self.files, self._overrides = self._history.pop()
+            vars(self).update(self._history.pop())
 
     def edit_add(self, name: str, image: str) -> None:
         self.services.setdefault(name, Service(image))
 
     def edit_seed(self, volume: str, profile: str = "") -> None:
+        self.second_services.pop(RESTORE_JOB, None)
         self.services[RESTORE_JOB] = Service("plain", {"/data": volume}, profile=profile, command=RESTORE_COMMAND)
 
     def edit_drop(self, name: str) -> None:
@@ -152,6 +188,43 @@ class Project:
         if name in self.services and new_name not in self.services:
             self.services[new_name] = deepcopy(self.services[name])
             self.edit_drop(name)
+
+    def edit_split(self, name: str) -> None:
+        """Move a service to the second file."""
+        if name in self.services and self.services.keys() - {name, RESTORE_JOB}:
+            self.second_services[name] = self.services.pop(name)
+
+    def edit_merge(self, name: str) -> None:
+        """Move a service to the main file."""
+        if name in self.second_services:
+            self.services[name] = self.second_services.pop(name)
+
+    def edit_copy(self, name: str) -> None:
+        """Define a service in both files."""
+        if name in self.services or name in self.second_services:
+            self.second_services[name] = deepcopy(self._find(name))
+            self.services[name] = deepcopy(self._find(name))
+
+    def edit_drop_second(self, name: str) -> None:
+        self.second_services.pop(name, None)
+
+    def edit_rename_main(self, name: str) -> None:
+        self.file_names[MAIN_FILE] = name
+
+    def edit_rename_second(self, name: str) -> None:
+        self.file_names[SECOND_FILE] = name
+
+    def edit_publish(self, name: str, index: str) -> None:
+        self._find(name).port = self._first_port + int(index) % PORTS_PER_PROJECT
+
+    def edit_secret(self, name: str) -> None:
+        self._find(name).has_secret ^= True
+
+    def edit_password(self, name: str) -> None:
+        self._find(name).has_password = True
+
+    def edit_reader(self, name: str) -> None:
+        self._find(name).is_reader ^= True
 
     def edit_image(self, name: str, image: str) -> None:
         self._find(name).image = image
@@ -214,6 +287,19 @@ class Project:
     def edit_rename_file(self, path: str, new_path: str) -> None:
         if path in self.files:
             self.files[new_path] = self.files.pop(path)
+
+
+def _make_valid(services: dict[str, Service]) -> None:
+    """Remove the dependencies and ports that one file cannot have."""
+    ports = set()
+    for service in services.values():
+        dependency = services.get(service.dependency)
+        if dependency is None or dependency.profile or dependency.dependency:
+            service.dependency = ""
+            service.shared = ""
+        if service.port in ports:
+            service.port = 0
+        ports.add(service.port)
 
 
 def is_named_volume(source: str) -> bool:

@@ -13,8 +13,12 @@ from examples.lab.processes import load_factor
 from tests.comparison.command import Command, parse_command
 from tests.comparison.differences import DIFFERENCES_BY_NAME, find_difference
 from tests.comparison.history import NodeHistory, Token
+from tests.comparison.limits import is_protected_stop
 from tests.comparison.mismatches import Check, compare_observations, compare_results
-from tests.comparison.project import DATA_PATHS, SECOND_FILE, Project
+from tests.comparison.ownership import is_in_other_project
+from tests.comparison.ports import find_port_holders, find_rejected_ports
+from tests.comparison.project import DATA_PATHS, PASSWORD, RESTORE_JOB, SECOND_FILE, Project
+from tests.comparison.redeploys import Redeploy, is_job_due, plan_apply, plan_rollback, prepare_compose_commands
 from tests.comparison.targets import Observation, Result, Target
 from tests.harness.shrink import shrink
 from tests.harness.wait import until
@@ -35,6 +39,10 @@ ORACLE_FAILURES = {
 
 class BrokenOracleError(Exception):
     """Docker has failed in a way that Shoal need not match, so the sequence ends."""
+
+
+class PortClashError(Exception):
+    """The step has matched, but the sequence ends, because Compose has deployed a random part of the project."""
 
 
 class MismatchError(Exception):
@@ -72,6 +80,8 @@ class SequenceRunner:
         self._prefix = f"s{os.urandom(3).hex()}"
         self._projects = [self.project_type(self._prefix, name) for name in self.project_names]  # the first is selected
         self._stacks: set[str] = set()
+        self._strict_stacks: set[str] = set()
+        self._passwords: dict[str, str] = {}  # by stack
         self._expected = Observation()
         self._volumes = {target: {f"{self._prefix}-external"} for target in targets}
         self._step_number = 0
@@ -100,6 +110,14 @@ class SequenceRunner:
         for (target, node), observation in zip(self._nodes.items(), observations, strict=True):
             node.now = observation
             self._compare(target, node)
+            if stack := node.command.project:
+                self._record_revision(target, node, stack)
+        if any(map(_has_port_clash, self._nodes.values())):
+            raise PortClashError
+
+    def _record_revision(self, target: Target, node: NodeHistory, stack: str) -> None:
+        if not node.is_swarm:
+            node.record_revision(target.fetch_revision(stack), self._passwords.get(stack, ""))
 
     def _keep_nodes(self, *, is_development: bool) -> None:
         self._nodes = {target: node for target, node in self._nodes.items() if node.is_development == is_development}
@@ -112,6 +130,26 @@ class SequenceRunner:
     def do_servers(self) -> None:
         """Continue without the development node, which other sequences cover."""
         self._keep_nodes(is_development=False)
+
+    def do_development(self) -> None:
+        """Do nothing, except that other nodes leave the sequence."""
+
+    def do_strict(self) -> None:
+        """Make each stack strict before its next command."""
+        self._counts["step: strict"] += 1
+        for node in self._nodes.values():
+            node.is_strict = True
+
+    def _use_stack(self, stack: str) -> None:
+        self._stacks.add(stack)
+        strict_targets = [target for target, node in self._nodes.items() if node.is_strict]
+        if not strict_targets or stack in self._strict_stacks:
+            return
+
+        self._strict_stacks.add(stack)
+        for target in strict_targets:
+            result = target.run(".", ["stack", "strict", "on", stack])
+            assert result.code == 0 or target.is_release, result.output  # a release without it must fail the limit
 
     def do_switch(self) -> None:
         self._counts["step: switch"] += 1
@@ -157,7 +195,7 @@ class SequenceRunner:
         """Write a new token to each data mount of each service's first container."""
         self._counts["step: write"] += 1
         for service, [container, *_] in self._expected.running.items():
-            for path in container.volumes.keys() & DATA_PATHS:
+            for path in (container.volumes.keys() & DATA_PATHS) - container.read_only_paths:
                 if container.has_volumes_from and container.describe_source(path) == "anonymous":
                     continue  # a token belongs to the service that owns its volume
                 name = f"{service}.{path[1:]}.{self._step_number}"
@@ -201,13 +239,18 @@ class SequenceRunner:
 
     def do_compose(self, *words: str) -> None:
         """Run a command, in which @ stands for the project's default name."""
-        arguments = [word.replace("@", self._projects[0].name) for word in words]
-        command = parse_command(self._projects[0], arguments)
-        self._stacks.add(command.project)
+        project = self._projects[0]
+        if SECOND_FILE in words and not project.second_services:
+            self._counts["skipped: compose with a deleted file"] += 1
+            return
+
+        arguments = [project.file_names.get(word, word).replace("@", project.name) for word in words]
+        command = parse_command(project, arguments)
+        self._use_stack(command.project)
         self._counts.update(f"option: {word}" for word in words if word in ("-p", SECOND_FILE))
         self._counts[f"step: compose {command.describe_kind()}"] += 1
         with ThreadPoolExecutor() as pool:
-            expected, *results = pool.map(partial(self._run_command, arguments), self._targets)
+            expected, *results = pool.map(partial(self._run_command, arguments, stack=command.project), self._targets)
         for cause, pattern in ORACLE_FAILURES.items():
             if expected.code and re.search(pattern, expected.output):
                 raise BrokenOracleError(cause)
@@ -215,18 +258,78 @@ class SequenceRunner:
             raise BrokenOracleError("Compose removed a network before its orphans")
         if expected.code and "has active endpoints" in expected.output and self._runs_removed_service(command):
             raise BrokenOracleError("a service that only Docker still runs kept Compose from recreating a network")
+        if find_rejected_ports(expected) and not find_port_holders(self._expected, expected) - command.selected:
+            raise BrokenOracleError("Compose moved a port between services in the wrong order")
         for node, result in zip(self._nodes.values(), results, strict=True):
             node.begin_step(command, expected, result)
         if "-v" in command.flags:
             time.sleep(DELETION_WINDOW)
+
+    def do_apply(self) -> None:
+        """Store a new password, and apply it to the services that use it."""
+        stack = self._projects[0].name
+        password = f"-password{self._step_number}"
+        plan = self._agree_on_plan("apply", lambda node: plan_apply(node, stack, password))
+        if plan is None:
+            return
+
+        arguments = ["env", "set", "-p", stack, f"{PASSWORD}={password}"]
+        if plan.deploys:
+            arguments.append("--apply")
+        self._redeploy("apply", plan, lambda _: arguments)
+
+    def do_rollback(self, distance: str = "1") -> None:
+        """Return to the revision that is `distance` before the current one."""
+        stack = self._projects[0].name
+        password = self._passwords.get(stack, "")
+        plan = self._agree_on_plan("rollback", lambda node: plan_rollback(node, stack, int(distance), password))
+        if plan is None:
+            return
+
+        def list_arguments(node: NodeHistory) -> list[str]:
+            return ["rollback", f"--to={node.revisions[stack][-1 - int(distance)].number}", stack]
+
+        self._redeploy("rollback", plan, list_arguments)
+
+    def _agree_on_plan(self, verb: str, create_plan: Callable[[NodeHistory], Redeploy | None]) -> Redeploy | None:
+        """Return the plan if all nodes have the same, because Docker can follow only one."""
+        plans = []
+        for node in self._nodes.values():
+            node.begin_step(Command(self._projects[0].name), Result(), Result())
+            plans.append(create_plan(node))
+
+        if plans[0] is None or plans.count(plans[0]) < len(plans):
+            self._counts[f"skipped: {verb}"] += 1
+            return None
+        self._counts[f"step: {verb}"] += 1
+        self._counts[f"services of {verb}"] += len(plans[0].deploys)
+        return plans[0]
+
+    def _redeploy(self, verb: str, plan: Redeploy, list_arguments: Callable[[NodeHistory], list[str]]) -> None:
+        stack = self._projects[0].name
+        self._use_stack(stack)
+        self._passwords[stack] = plan.password
+        with ThreadPoolExecutor() as pool:
+            results = [pool.submit(self._run_command, list_arguments(node), each) for each, node in self._nodes.items()]
+            for arguments in prepare_compose_commands(plan, stack, self._docker.checkouts / f"{stack}-earlier"):
+                if self._run_command(arguments, self._docker, stack).code:
+                    raise BrokenOracleError("Compose cannot repeat an earlier deploy")
+
+        services = set(plan.deploys)
+        command = Command(stack, verb, defined=services, selected=services, active=plan.enabled, deploys=plan.deploys)
+        for node, result in zip(self._nodes.values(), results, strict=True):
+            node.begin_step(command, Result(), result.result())
 
     def _runs_removed_service(self, command: Command) -> bool:
         """Return whether Docker runs a service of the project that an accepted difference has removed from a node."""
         running = set(filter(command.is_in_project, self._expected.running))
         return any(running - node.before.services for node in self._nodes.values())
 
-    def _run_command(self, arguments: Sequence[str], target: Target) -> Result:
-        result = target.run(self._projects[0].name, arguments)
+    def _run_command(self, arguments: Sequence[str], target: Target, stack: str = "") -> Result:
+        """Compose gets the stored variables of `stack` from its shell."""
+        has_password = target is self._docker and self._passwords.get(stack)
+        variables = {PASSWORD: self._passwords[stack]} if has_password else {}
+        result = target.run(self._projects[0].name, arguments, variables)
         if result.code and "--yes" in result.output:
             refusal = result.output
             result = target.run(self._projects[0].name, [*arguments, "--yes"])
@@ -259,6 +362,7 @@ class SequenceRunner:
             node.now = self._observe(target)
 
         self._counts.update(f"compared: {check.aspect}" for check in checks)
+        self._count_stops(node)
         self._counts.update({f"accepted: {name}" for check, name in mismatches.items() if check not in node.accepted})
         node.diverged |= {
             check.service: name
@@ -267,6 +371,22 @@ class SequenceRunner:
         }
         node.end_step(mismatches)
 
+    def _count_stops(self, node: NodeHistory) -> None:
+        """Count how often the limit of strict stacks has mattered."""
+        command = node.command
+        if node.is_swarm or command.verb not in ("up", "down", "stop", "kill", "rm"):
+            return
+
+        mode = "strict" if node.is_strict else "not strict"
+        for service in filter(command.is_in_project, node.before.running.keys() & node.docker_now.running.keys()):
+            if is_protected_stop(service, node):
+                self._counts[f"limit, {mode}: stopped a service that strict keeps"] += 1
+            elif node.has_stopped(service):
+                self._counts[f"limit, {mode}: stopped an orphan or inactive service"] += 1
+            elif command.is_undeclared(service) and not command.named:
+                kind = "another project" if is_in_other_project(service, node) else "a linked file or an orphan"
+                self._counts[f"limit, {mode}: kept a service of {kind}"] += 1
+
     def _settle_timeout(self, node: NodeHistory) -> float:
         return SETTLE_TIMEOUT * load_factor()
 
@@ -274,13 +394,32 @@ class SequenceRunner:
         checks = list(compare_observations(node.docker_now, node.now))
         if node.command.verb:
             checks += compare_results(node.docker_result, node.result, min(node.command.named, default=""))
+        if _has_port_clash(node):
+            return [check for check in checks if check.aspect in ("exit code", "state")]
+
+        checks += _check_job_without_files(node)
         return [check for check in checks if not check.token or check.token in node.tokens]
+
+
+def _has_port_clash(node: NodeHistory) -> bool:
+    return bool(find_rejected_ports(node.docker_result) or find_rejected_ports(node.result))
+
+
+def _check_job_without_files(node: NodeHistory) -> list[Check]:
+    """Compose runs the job whenever it starts a project without files, so it cannot show whether a node should."""
+    job = f"{node.command.project}_{RESTORE_JOB}"
+    if not node.command.is_start_without_files or job not in node.before.services or is_job_due(job, node):
+        return []
+    intact = [token for token, is_intact in node.before.stored_tokens.items() if is_intact]
+    return [
+        Check("job that is not due", "not run", "not run" if all(map(node.now.stored_tokens.get, intact)) else "run")
+    ]
 
 
 def _write_token(node: NodeHistory, name: str, token: Token) -> None:
     """Repeat a write on a node, unless an accepted difference has given the service another mount there."""
     for container in node.before.running.get(token.service, ())[:1]:
-        if container.describe_source(token.path) == token.source:
+        if container.describe_source(token.path) == token.source and token.path not in container.read_only_paths:
             (container.root / token.path[1:] / name).write_text(name)
             node.tokens[name] = token
 
@@ -305,6 +444,8 @@ def run_steps(
             runner.run_step(step)
     except MismatchError as error:
         outcome.error = error
+    except PortClashError:
+        outcome.counts["sequence ended early: a port was in use"] += 1
     except BrokenOracleError as error:
         outcome.performed.pop()
         outcome.counts[f"sequence ended early: {error}"] += 1

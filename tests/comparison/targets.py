@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -26,6 +26,7 @@ from tests.harness.laptop import DEVELOPMENT_FLAGS
 from tests.harness.release import install_release
 
 COMMAND_TIMEOUT = 180
+_SHOAL_COMMANDS = ("env", "rollback", "stack")  # all others are those of `shoal compose`
 _DOCKER_FLAGS = ("--iptables=false", "--default-address-pool=base=172.20.0.0/16,size=24")  # the default has 30 networks
 
 
@@ -46,10 +47,12 @@ class Observation:
     stored_tokens: dict[str, bool] = field(default_factory=dict)  # False for those that were overwritten
     internal_networks: set[str] = field(default_factory=set)
     volume_users: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    ports: dict[str, tuple[int, ...]] = field(default_factory=dict)  # the published ones; on Docker, only while running
     volume_owners: dict[str, str] = field(default_factory=dict)  # the project that created each; only for Shoal
     dependencies: dict[str, set[str]] = field(default_factory=dict)  # as deployed; only for Shoal
     pid_sharers: set[str] = field(default_factory=set)  # likewise
     namespace_owners: dict[str, set[str]] = field(default_factory=dict)  # likewise
+    restartable: set[str] = field(default_factory=set)  # the services with a restart policy; likewise
 
     # Only for Swarm steps
     images: dict[str, str] = field(default_factory=dict)  # as the specs name them
@@ -99,8 +102,11 @@ class Target:
     def _start_daemon(self) -> None:
         self.engine.start(env={"GOMAXPROCS": "1"})
 
-    def start_command(self, project: str, arguments: Sequence[str]) -> subprocess.Popen:
+    def start_command(
+        self, project: str, arguments: Sequence[str], variables: Mapping[str, str] = {}
+    ) -> subprocess.Popen:
         environment = {
+            **variables,
             "PATH": os.environ["PATH"],
             "HOME": str(self.checkouts / f"{project}-home"),
             "DOCKER_HOST": self.engine.url,
@@ -108,7 +114,7 @@ class Target:
             "GOGC": "off",
         }
         return warm.Popen(
-            self.engine.inside(*self._command, *arguments),
+            self.engine.inside(*self._complete_command(arguments)),
             cwd=self.checkouts / project,
             env=environment,
             stdin=subprocess.DEVNULL,
@@ -117,8 +123,11 @@ class Target:
             text=True,
         )
 
-    def run(self, project: str, arguments: Sequence[str]) -> Result:
-        with self.start_command(project, arguments) as process:
+    def _complete_command(self, arguments: Sequence[str]) -> list[str]:
+        return [*self._command, *arguments]
+
+    def run(self, project: str, arguments: Sequence[str], variables: Mapping[str, str] = {}) -> Result:
+        with self.start_command(project, arguments, variables) as process:
             try:
                 outputs = process.communicate(timeout=COMMAND_TIMEOUT * load_factor())
             except subprocess.TimeoutExpired:
@@ -170,6 +179,8 @@ class Target:
             except (OSError, AssertionError):
                 return None
             observation.running.setdefault(_service_name(container), []).append(view)
+            if ports := {port["PublicPort"] for port in container["Ports"] or () if port.get("PublicPort")}:
+                observation.ports.setdefault(_service_name(container), tuple(sorted(ports)))
 
         observation.internal_networks = {each["Name"] for each in self._list("/networks", prefix) if each["Internal"]}
         observation.stored_tokens = self._find_stored_tokens(prefix)
@@ -223,7 +234,17 @@ class ShoalTarget(Target):
         if source:
             environment = select_source(source)
             self._wrapper = ["env", f"--chdir={source}", *environment]
-        super().__init__(name, engine, *environment, sys.executable, "-m", "shoal", "-H", engine.url, "compose")
+        super().__init__(name, engine, *environment, sys.executable, "-m", "shoal", "-H", engine.url)
+        self.is_release = source is not None
+
+    def _complete_command(self, arguments: Sequence[str]) -> list[str]:
+        group = [] if arguments[0] in _SHOAL_COMMANDS else ["compose"]
+        return [*self._command, *group, *arguments]
+
+    def fetch_revision(self, stack: str) -> int:
+        """Return the number of the stack's current revision, or 0."""
+        stacks = self.engine.call_api("/shoal/v1/cluster/stacks")
+        return max((each["Revision"] for each in stacks if each["Name"] == stack), default=0)
 
     def prune_volumes(self, projects: set[str], volumes: set[str], *, includes_named: bool) -> None:
         self._prune_by_label(STACK_LABEL, projects, includes_named=includes_named)
@@ -244,6 +265,10 @@ class ShoalTarget(Target):
             stack = spec["Labels"][STACK_LABEL]
             observation.services.add(spec["Name"])
             container = spec["TaskTemplate"]["ContainerSpec"]
+            ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
+            observation.ports[spec["Name"]] = tuple(sorted(port["PublishedPort"] for port in ports))
+            if (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") != "none":
+                observation.restartable.add(spec["Name"])
             if container.get("PidMode"):
                 observation.pid_sharers.add(spec["Name"])
             modes = filter(None, map(container.get, ("NetworkMode", "IpcMode", "PidMode")))

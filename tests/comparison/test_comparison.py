@@ -7,7 +7,7 @@ import pytest
 
 from tests.comparison.differences import DIFFERENCES_BY_NAME
 from tests.comparison.generate import generate_steps
-from tests.comparison.regressions import DATA_LOSSES, SELECTION_ERRORS, STALE_IMAGE
+from tests.comparison.regressions import DATA_LOSSES, SECOND_PROJECT_ERRORS, SELECTION_ERRORS, STALE_IMAGE
 from tests.comparison.runner import run_steps, split_steps
 from tests.comparison.swarm.generate import generate_swarm_steps
 from tests.comparison.swarm.runner import SwarmRunner
@@ -34,7 +34,7 @@ def test_accepted_difference_is_in_the_manual(name: str) -> None:
 
 def test_sequences_match_compose_on_docker() -> None:
     sequences = [generate_steps(seed, LENGTH) for seed in SEEDS] + [*map(split_steps, DATA_LOSSES)]
-    sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS]
+    sequences += [split_steps(f"servers; {steps}") for steps in SELECTION_ERRORS | SECOND_PROJECT_ERRORS]
     sequences.append(split_steps(DEVELOPMENT_SEQUENCE))
     with start_targets(PLUGINS / "docker-compose") as targets, ThreadPoolExecutor(len(sequences)) as pool:
         outcomes = list(pool.map(partial(run_steps, targets), sequences))

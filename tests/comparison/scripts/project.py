@@ -39,8 +39,8 @@ class ScriptProject(Project):
     def edit_network_label(self, value: str) -> None:
         self._network_label = value
 
-    def _render_file(self, services: dict[str, Service], volumes: set[str]) -> str:
-        document = json.loads(super()._render_file(services, volumes))
+    def _render_file(self, services: dict[str, Service], volumes: set[str], secret_file: str) -> str:
+        document = json.loads(super()._render_file(services, volumes, secret_file))
         rendered = document["services"]
         if self._network_label:
             document["networks"]["default"]["labels"] = {"version": self._network_label}

@@ -25,9 +25,6 @@ class ScriptRunner(SequenceRunner):
     project_type = ScriptProject
     _command_started_at = 0.0
 
-    def do_development(self) -> None:
-        """Do nothing, except that other nodes leave the sequence."""
-
     def do_compose(self, *arguments: str) -> None:
         self._command_started_at = time.time()
         super().do_compose(*arguments)

@@ -1,6 +1,16 @@
 """Checks that the comparison with Docker fails on a release that deleted too much, and kept old images."""
 
-from tests.comparison.regressions import DATA_LOSSES, LOSSY_RELEASE, SELECTION_ERRORS, STALE_IMAGE, WHOLE_STACK_RELEASE
+import pytest
+
+from tests.comparison.regressions import (
+    DATA_LOSSES,
+    GUESSING_RELEASE,
+    LOSSY_RELEASE,
+    SECOND_PROJECT_ERRORS,
+    SELECTION_ERRORS,
+    STALE_IMAGE,
+    WHOLE_STACK_RELEASE,
+)
 from tests.comparison.runner import run_steps, split_steps
 from tests.comparison.swarm.runner import SwarmRunner
 from tests.comparison.swarm.targets import start_swarm_targets
@@ -18,9 +28,12 @@ def test_comparison_reports_data_that_a_release_deleted() -> None:
             assert "True with Docker, False with Shoal" in str(error)
 
 
-def test_comparison_reports_services_that_a_release_selected_wrongly() -> None:
-    with start_targets(PLUGINS / "docker-compose", WHOLE_STACK_RELEASE) as targets:
-        for sequence, aspect in SELECTION_ERRORS.items():
+@pytest.mark.parametrize(
+    ("release", "errors"), [(WHOLE_STACK_RELEASE, SELECTION_ERRORS), (GUESSING_RELEASE, SECOND_PROJECT_ERRORS)]
+)
+def test_comparison_reports_services_that_a_release_selected_wrongly(release: str, errors: dict[str, str]) -> None:
+    with start_targets(PLUGINS / "docker-compose", release) as targets:
+        for sequence, aspect in errors.items():
             error = run_steps(targets, split_steps(f"servers; {sequence}")).error
 
             assert error is not None, sequence
