@@ -19,6 +19,7 @@ class Reason(StrEnum):
     NO_SUITABLE_NODE = "no_suitable_node"
     NODE_DOWN = "node_down"
     NODES_CUT_OFF = "nodes_cut_off"  # no node is suitable while the manager waits for silent ones
+    AWAITS_NODE_REPORTS = "awaits_node_reports"  # about host paths, devices or images
     VOLUME_MOVING = "volume_moving"
     VOLUME_FAILOVER = "volume_failover"
     PORT_WAIT = "port_wait"  # a route's port does not accept connections yet

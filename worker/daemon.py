@@ -26,6 +26,7 @@ from worker.agent.containers.hooks import LifecycleHooks
 from worker.agent.containers.naming import find_stopped_name_holder
 from worker.agent.host import EngineTaskHost
 from worker.agent.images.accepted_images import AcceptedImageReporter
+from worker.agent.images.images import is_image_available
 from worker.agent.images.standby_images import StandbyImages
 from worker.agent.metrics import SessionMetrics
 from worker.agent.networks.service_networks import ServiceNetworkProgrammer
@@ -305,7 +306,10 @@ class WorkerDaemon:
         drop_old_revisions = partial(drop_restorable_images, self._images, self._containers, build_cache, references)
         min_free = parse_disk_amount("min-free-disk", settings.min_free_disk)
         spare_bytes = partial(measure_spare_bytes, settings.root, min_free)
-        self._host_paths = HostPathReporter()
+        self._host_paths = HostPathReporter(
+            has_image=partial(is_image_available, self._images, self._distribution),
+            on_change=self._connection.request_heartbeat,
+        )
         self._docker_volumes = DockerVolumeReporter()
         self._standby_images = StandbyImages(
             self._images,

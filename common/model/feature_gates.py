@@ -62,6 +62,7 @@ SLOT_HOSTNAMES = "slot hostnames"  # an older node would drop `Task.inherited_ho
 SLOT_VOLUME_MOVES = "anonymous volume moves"  # an older manager or node would drop `VolumePlacement.owner`
 COMPOSE_IMPORTS = "compose imports"  # an older manager would publish the stack early, and never finish the import
 HOST_PATH_REPORTS = "host path reports"  # an older node would drop `Assignments.host_paths`
+HOST_ITEM_REPORTS = "host item reports"  # an older node would take an image in `Assignments.host_paths` for a path
 HEALTH_URL = "health URL"  # an older manager or node would drop `WebSettings.health_port`
 SYNC_JOURNALS = "sync journals"  # an older node would not save the files that `watch` replaces in mounts
 FORMER_SERVICES = "former services"  # an older node would drop `Task.former_services`
@@ -107,6 +108,7 @@ SUPPORTED_FEATURES = [
     SLOT_VOLUME_MOVES,
     COMPOSE_IMPORTS,
     HOST_PATH_REPORTS,
+    HOST_ITEM_REPORTS,
     HEALTH_URL,
     ENDPOINT_DEPENDENCIES,
     STACK_ALIASES,

@@ -98,7 +98,8 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `backup_repositories`: the repositories that it hosts, by target name.
     - `anonymous_volumes`: those of `shoal up` tasks; None for an earlier release.
     - `current_anonymous_volumes`: those that their slot's next task would mount, by name. Global services have slot 0.
-    - `host_paths`: the state of the paths that services mount read-only (common/model/slot_pin.py), if it could check them.
+    - `host_paths`: the state (common/model/slot_pin.py) of the services' host items (common/specs/host_items.py), by key.
+    - `unchecked_host_paths`: the keys whose check hangs or has failed; None for an earlier release.
     - `standby_pulls`: the IDs of the services whose images it is pulling for a failover or a move.
     - `standby_errors`: why it lacks such images, by service ID.
     - `standby_deferred`: those of `standby_errors` that it has only put off to save disk space, and would pull for a move.
@@ -154,6 +155,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     anonymous_volumes: list[AnonymousVolume] | None = None
     current_anonymous_volumes: dict[str, AnonymousVolume] = {}
     host_paths: dict[str, str] = {}
+    unchecked_host_paths: list[str] | None = None
     standby_pulls: list[str] = []
     standby_errors: Annotated[dict[str, str], Policy(mask=Mask.VALUES)] = {}
     standby_deferred: list[str] = []

@@ -8,7 +8,7 @@ import msgspec
 
 from common.model.base import EPOCH, Object, Spec
 
-# The states of a read-only host path on a node. "" stands for one that the node has not reported.
+# The states of a host path, device or image on a node. "" stands for one that the node has not reported.
 PATH_MISSING = "missing"
 PATH_EMPTY = "empty"
 PATH_NON_EMPTY = "non-empty"

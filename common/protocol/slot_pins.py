@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from common.model.base import Spec
 
 PINS_PATH = "/shoal/v1/cluster/pins"
@@ -18,11 +20,15 @@ class PinSummary(Spec, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class PinListing(Spec, frozen=True, kw_only=True, omit_defaults=False):
-    """Lists pins. `warnings` are about data that is not where the user expects it."""
+    """Lists pins. `warnings` are about data that is not where the user expects it.
+
+    `host_data` has the host paths that the existing services write to, by node name, if there are any.
+    """
 
     pins: list[PinSummary] = []
     shared_paths: list[str] = []
     warnings: list[str] = []
+    host_data: dict[str, list[str]] | UnsetType = UNSET
 
 
 class RepinRequest(Spec, frozen=True, kw_only=True):

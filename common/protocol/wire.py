@@ -184,7 +184,7 @@ class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     - `web`: a single object, present once any route or a health port exists.
     - `targets`: by name, the targets of scheduled backups of this node's volumes, and those that this node hosts.
     - `standby`: by stack, the tasks that this node would run after a failover. It only pulls their images.
-    - `host_paths`: the paths that services mount read-only, whose state the node reports. The values are always True.
+    - `host_paths`: the keys of the host items whose state the node reports. Those with True come first if not all fit.
 
     Secrets, registry credentials (`accounts`), certificates and targets are never written to a worker's disk.
     """

@@ -37,6 +37,7 @@ class PinListingJson(TypedDict):
     Pins: list[PinJson]
     SharedPaths: list[str]
     Warnings: list[str]
+    HostData: NotRequired[dict[str, list[str]]]
 
 
 class RepinJson(TypedDict):

@@ -189,6 +189,7 @@ def node_json(node: Node, error: str = "") -> Json:
         "respecified_at": 0,
         "overdue_leader_duties": [],
     }
+    node = replace(node, description=replace(node.description, unchecked_host_paths=None))
     if caller.current_caller().role == caller.DEPLOY:  # these include other stacks' routes and paths
         description = replace(
             node.description, raw_config_errors={}, route_errors={}, suspected_routes={}, host_paths={}

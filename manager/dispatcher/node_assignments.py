@@ -36,6 +36,7 @@ from common.model.feature_gates import (
     ENDPOINT_DEPENDENCIES,
     FILE_GENERATIONS,
     FORMER_SERVICES,
+    HOST_ITEM_REPORTS,
     HOST_PATH_REPORTS,
     IMAGE_COPIES,
     PEER_LIVENESS,
@@ -49,6 +50,7 @@ from common.model.feature_gates import (
 )
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
+from common.specs.host_items import IMAGE_KEY_PREFIX
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.dispatcher.subscriptions import SubscriptionIndex
@@ -123,6 +125,7 @@ class NodeAssignments:
         self._supports_image_copies = IMAGE_COPIES in features
         self._supports_standby = STANDBY_IMAGES in features
         self._supports_host_paths = HOST_PATH_REPORTS in features
+        self._supports_host_items = HOST_ITEM_REPORTS in features
         self._supports_stack_aliases = STACK_ALIASES in features
         self._supports_previews = PREVIEWS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
@@ -158,7 +161,7 @@ class NodeAssignments:
         self._dirty["web"][proxy_config.SETTINGS_ID] = None
         self._dirty["targets"].update(dict.fromkeys(target.spec.name for target in view.all(BackupTarget)))
         self._dirty["standby"].update(dict.fromkeys(self._subscriptions.standby.find_groups(view, self.node_id)))
-        self._dirty["host_paths"].update(dict.fromkeys(view.sizes(Service, "read_only_path")))
+        self._dirty["host_paths"].update(dict.fromkeys(view.sizes(Service, "host_item")))
         changed, _ = self.take_changes(view)
         return changed
 
@@ -253,8 +256,12 @@ class NodeAssignments:
         network = view.get(Network, id)
         return network if network and self._needs_network(view, network) else None
 
-    def _desired_host_path(self, view: StoreView, path: str) -> bool | None:
-        return True if self._supports_host_paths and view.size(Service, "read_only_path", path) else None
+    def _desired_host_path(self, view: StoreView, key: str) -> bool | None:
+        """Return True for a read-only path, because a task cannot move to a node that has not reported it."""
+        is_supported = self._supports_host_items if key.startswith(IMAGE_KEY_PREFIX) else self._supports_host_paths
+        if not is_supported or not view.size(Service, "host_item", key):
+            return None
+        return bool(view.size(Service, "read_only_path", key))
 
     def _desired_standby_tasks(self, view: StoreView, group: str) -> list[Task] | None:
         """Return the group's standby tasks. An empty list keeps a node with one of its volumes subscribed."""

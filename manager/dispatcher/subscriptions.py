@@ -36,7 +36,7 @@ from manager.state.images.standby import find_service_placements, find_standby_g
 from manager.state.services.holds import backend_ports
 from manager.state.tasks.specs import is_rolling_back, only_secrets_or_configs_differ, route_ports, task_route_ports
 from manager.store.base import ObjectChange, StoreView
-from manager.store.host_path_keys import service_read_only_path_keys
+from manager.store.host_path_keys import service_host_item_keys, service_read_only_path_keys
 from manager.store.indices import networks_of_service
 
 
@@ -201,14 +201,13 @@ class SubscriptionIndex:
                     self._mark_placement(ObjectChange(placement, placement))
 
     def _mark_host_paths(self, change: ObjectChange) -> None:
-        """Mark the read-only paths that a service starts or stops mounting. Every node reports them."""
+        """Mark the host items that a service starts or stops using. Every node reports them."""
         before, after = change.before, change.after
         if isinstance(before, Service) and isinstance(after, Service) and before.spec is after.spec:
             return
-        old, new = (service_read_only_path_keys(each) if isinstance(each, Service) else [] for each in (before, after))
-        for path in sorted({*old} ^ {*new}):
+        for key, _ in sorted(_requested_host_items(before) ^ _requested_host_items(after)):
             for subscriber in self._nodes.values():
-                subscriber.mark_dirty("host_paths", path)
+                subscriber.mark_dirty("host_paths", key)
 
     def _mark_standby_service(self, service: Service) -> None:
         group = standby_group(service)
@@ -371,3 +370,11 @@ def _spec_changed_in_place(before: Service, after: Service) -> bool:
         old.task_template is not new.task_template
         and only_secrets_or_configs_differ(old.task_template, new.task_template)
     )
+
+
+def _requested_host_items(service: object) -> set[tuple[str, bool]]:
+    """Return each key, and whether it is a read-only path."""
+    if not isinstance(service, Service):
+        return set()
+    read_only = service_read_only_path_keys(service)
+    return {(key, key in read_only) for key in service_host_item_keys(service)}

@@ -45,7 +45,12 @@ from common.web.service_routes import (
     referenced_traefik_middlewares,
     route_secret_and_config_ids,
 )
-from manager.store.host_path_keys import host_path_keys, service_host_path_keys, service_read_only_path_keys
+from manager.store.host_path_keys import (
+    host_path_keys,
+    service_host_item_keys,
+    service_host_path_keys,
+    service_read_only_path_keys,
+)
 from manager.store.resource_keys import resource_key, revision_resource_keys, spec_resource_keys, template_resource_keys
 
 KeyExtractor = Callable[[Any], Iterable[str]]
@@ -347,6 +352,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),
         "host_path": _index_on("spec")(service_host_path_keys),
+        "host_item": _index_on("spec")(service_host_item_keys),
         "read_only_path": _index_on("spec")(service_read_only_path_keys),
         "loopback": _index_on("spec")(_loopback_keys),
         "docker_socket": _index_on("spec")(_docker_socket_keys),

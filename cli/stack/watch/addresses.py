@@ -12,7 +12,7 @@ from cli.api.urls import with_query
 from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.watch.pins import PINS_PATH, node_port_addresses, print_data_warnings
+from cli.stack.watch.pins import PINS_PATH, node_port_addresses, print_data_locations
 from common.compose.names import STACK_LABEL
 from common.text.addresses import join_host_port
 
@@ -36,7 +36,7 @@ def print_service_addresses(
         by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
         if any(service.get("URLs") for name, service in services.items() if name in names):
             _wait_for_routes(node.client)
-        print_data_warnings(node.client, stack)
+        print_data_locations(node.client, stack, is_only_node=node.is_only_node)
 
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():

@@ -1,8 +1,8 @@
-"""Reports on which nodes a deployed stack publishes its node-local ports, and warns about data in unexpected places."""
+"""Reports on which nodes a deployed stack keeps host data and publishes node-local ports, and warns about data in unexpected places."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.api.client import DaemonClient
@@ -10,24 +10,36 @@ from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.escape import echo, escape_control_chars
 from common.text.addresses import join_host_port
+from common.text.name_lists import format_name_list
 
 if TYPE_CHECKING:
     from common.responses.services import PinListingJson
 
 PINS_PATH = "/shoal/v1/cluster/pins"
 _MAX_LISTED_NODES = 5
+_MAX_LISTED_PATHS = 3
 
 
-def print_data_warnings(client: DaemonClient, stack: str) -> None:
-    """Print the warnings that need running tasks, because only their nodes know which volumes the images declare."""
+def print_data_locations(client: DaemonClient, stack: str, *, is_only_node: bool) -> None:
+    """Print the note and the warnings that need running tasks, such as those about the volumes that images declare."""
     try:
         listing: PinListingJson = client.get(PINS_PATH, stack=stack)
     except ApiError as error:
         if error.status not in (403, 404):  # older releases lack this endpoint
             raise
         return
+    if not is_only_node and (host_data := listing.get("HostData")):
+        echo(f"Note: {escape_control_chars(describe_host_data(stack, host_data))}", err=True)
     for warning in listing["Warnings"]:
         echo(f"WARNING: {escape_control_chars(warning)}", err=True)
+
+
+def describe_host_data(stack: str, paths_by_node: Mapping[str, Sequence[str]]) -> str:
+    places = [f"node {node} ({format_name_list(paths, _MAX_LISTED_PATHS)})" for node, paths in paths_by_node.items()]
+    return (
+        f"stack {stack} keeps its host data on {format_name_list(places, _MAX_LISTED_NODES)}. "
+        "Shoal moves, replicates and backs up only named volumes"
+    )
 
 
 def node_port_addresses(client: DaemonClient, service: dict[str, Any], port: dict[str, Any]) -> Iterator[str]:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from aiohttp import web
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from common.api import http
@@ -19,7 +20,7 @@ from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, require_object
 from manager.state.scoped_view import view_for_caller
 from manager.state.volumes.repin import plan_repin
-from manager.state.volumes.slot_pins import current_slot_pins, describe_pin_reasons
+from manager.state.volumes.slot_pins import current_slot_pins, describe_pin_reasons, without_shared_paths
 from manager.store.base import Change, PutObject, StoreView
 
 MAX_SHARED_PATHS_LENGTH = 4096  # characters
@@ -47,6 +48,7 @@ class SlotPinsApi(Endpoints):
             pins=sorted((pin for pin in summaries if pin.reasons), key=lambda pin: (pin.service, pin.slot)),
             shared_paths=[path for cluster in view.all(Cluster) for path in cluster.shared_paths],
             warnings=[f"{finding.text}. To fix this, {finding.remedy}" for finding in findings],
+            host_data=_locate_host_data(view, current) or UNSET,
         )
         return http.json_response(listing)
 
@@ -82,6 +84,14 @@ def _summarize_pin(view: StoreView, pin: SlotPin) -> PinSummary:
         node_state=node.status.state if node else "removed",
         reasons=describe_pin_reasons(view, pin),
     )
+
+
+def _locate_host_data(view: StoreView, pins: Iterable[SlotPin]) -> dict[str, list[str]]:
+    by_node: dict[str, set[str]] = {}
+    for pin in pins:
+        for path in without_shared_paths(view, pin.host_paths):
+            by_node.setdefault(pin.node_name, set()).add(path)
+    return {name: sorted(paths) for name, paths in sorted(by_node.items())}
 
 
 def _parse_shared_paths(text: str) -> list[str]:

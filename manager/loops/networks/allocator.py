@@ -26,11 +26,10 @@ from manager.scheduling.allocator.services import (
     is_endpoint_allocated,
     service_overlay_networks,
 )
-from manager.state.tasks.slots import EXITED_STATES, should_task_run
+from manager.state.tasks.slots import EXITED_STATES, PENDING_MESSAGE, should_task_run
 from manager.state.tasks.specs import task_template_at_version, uses_ingress
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
-PENDING_MESSAGE = "pending task scheduling"
 BATCH_SIZE = 500  # tasks per commit
 
 

@@ -14,18 +14,21 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, VolumePlacement
+from common.clock import pending_deadline
+from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, TaskStatus, VolumePlacement
 from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
 from manager.scheduling.scheduler.chooser import NodeChooser
 from manager.scheduling.scheduler.filters import VolumeLocalityFilter, is_schedulable
+from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
+from manager.scheduling.scheduler.item_affinity import with_host_items
 from manager.scheduling.scheduler.new_paths import locate_new_paths
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, find_node_affinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
-from manager.state.tasks.slots import FAILURE_STATES
+from manager.state.tasks.slots import FAILURE_STATES, PENDING_MESSAGE
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.volumes import (
     assign_volume_primary,
@@ -161,6 +164,11 @@ def _schedule_group(
     locality = _volume_locality_filter(view, first, spec, primaries)
     reservation = task_reservation(spec)
     affinity = _node_affinity(view, first, spec, locality, chosen_nodes)
+    if affinity.report_wait and (deadline := pending_deadline(first.created_at, REPORT_TIMEOUT, view.now)):
+        yield from _record_report_wait(view, chain((first,), tasks), affinity.report_wait)
+        yield Requeue("pending", deadline)
+        return
+
     allowed = _allowed_loads(ready, affinity)
     faulty_nodes = failures.faulty_nodes(first.service_id, view.now)
     chooser = NodeChooser(view, first, spec, loads, ready, locality, faulty_nodes, affinity)
@@ -184,10 +192,22 @@ def _schedule_group(
         elif _is_error_fresh(view, task, chooser.rejection_reason):
             requeue = True
         elif task.status.err != chooser.rejection_reason:
-            status = replace(task.status, timestamp=view.now, err=chooser.rejection_reason)
+            status = replace(_without_report_wait(task.status), timestamp=view.now, err=chooser.rejection_reason)
             yield replace(task, status=status.with_reason(_classify_rejection(view, locality, affinity)))
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
+
+
+def _record_report_wait(view: StoreView, tasks: Iterable[Task], message: str) -> Iterator[Task]:
+    """Yield the tasks that do not show the wait yet. It is no error, so an update does not count it as a failure."""
+    for task in tasks:
+        if task.status.reason != Reason.AWAITS_NODE_REPORTS and not task.status.err:
+            status = replace(task.status, timestamp=view.now, message=message)
+            yield replace(task, status=status.with_reason(Reason.AWAITS_NODE_REPORTS))
+
+
+def _without_report_wait(status: TaskStatus) -> TaskStatus:
+    return replace(status, message=PENDING_MESSAGE) if status.reason == Reason.AWAITS_NODE_REPORTS else status
 
 
 def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
@@ -207,8 +227,8 @@ def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinit
     node_ids = {id for name in locality.missing_volumes for id in locality.volume_nodes[name]}
     if affinity.required:
         node_ids.add(affinity.required.node_id)
-    if affinity.paths:
-        node_ids.add(affinity.paths.pin.node_id)
+    if affinity.items:
+        node_ids.update(affinity.items.locate())
     nodes = filter(None, (view.get(Node, id) for id in node_ids))
     return Reason.NODE_DOWN if any(node.status.state == "down" for node in nodes) else Reason.NO_SUITABLE_NODE
 
@@ -216,8 +236,8 @@ def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinit
 def _allowed_loads(ready: list[NodeLoad], affinity: NodeAffinity) -> list[NodeLoad]:
     if affinity.required:
         return _loads_of_node(ready, affinity.required.node_id)
-    if affinity.paths:
-        return [load for load in ready if not affinity.paths.find_lacking_path(load.node)]
+    if affinity.items:
+        return [load for load in ready if affinity.items.accepts(load.node)]
     return ready
 
 
@@ -253,7 +273,10 @@ def _node_affinity(
     if service is None:
         return NO_AFFINITY
     follows_volumes = any(locality.volume_nodes.values())
-    return find_node_affinity(view, service, task.slot, spec, follows_volumes=follows_volumes, assigned=chosen_nodes)
+    affinity = find_node_affinity(
+        view, service, task.slot, spec, follows_volumes=follows_volumes, assigned=chosen_nodes
+    )
+    return affinity if follows_volumes else with_host_items(view, service, task.slot, spec, affinity)
 
 
 def _differs_only_in_amounts(old: str, new: str) -> bool:

@@ -13,8 +13,8 @@ from common.model import Node, Service, Task, TaskState
 from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving_to
+from manager.scheduling.scheduler.host_items import has_host_items
 from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
-from manager.scheduling.scheduler.read_only_paths import has_read_only_paths
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.tasks.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
 from manager.state.volumes.colocation import ColocationGroup, Link, find_group, find_socket_watchers
@@ -77,7 +77,7 @@ class SocketGroupLoop:
 
     def _fits(self, view: StoreView, service: Service, task: Task, node_id: str) -> bool:
         load = next((load for load in self._usage.node_loads(view) if load.node.id == node_id), None)
-        if load is None or not has_read_only_paths(view, service, task.slot, load.node):
+        if load is None or not has_host_items(view, service, task.slot, load.node):
             return False
         return is_worth_moving_to(load, task, service.spec.task_template)
 

@@ -22,6 +22,7 @@ from common.model.shared import Mount
 from common.specs.volume_placement import is_shared_storage
 from common.web.service_routes import explicit_web_routes
 from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving_to
+from manager.scheduling.scheduler.host_items import ItemRequirement, find_item_requirement
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
@@ -201,7 +202,12 @@ def _plan_service_moves(
 ) -> Iterator[TaskMove]:
     movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
     tasks = {task.id: task for task in movable if task.id not in skipped and not is_task_pinned(view, service, task)}
-    while move := _best_move(service, simulation, tasks.values(), even_totals):
+    if not tasks:
+        return
+
+    # A movable task has no bind mounts, so all slots need the same items.
+    items = find_item_requirement(view, service, next(iter(tasks.values())).slot, service.spec.task_template)
+    while move := _best_move(service, simulation, tasks.values(), items, even_totals):
         simulation.move(move.task, simulation.loads[move.node_id], task_reservation(service.spec.task_template))
         del tasks[move.task.id]
         yield move
@@ -230,7 +236,11 @@ def _is_movable(service: Service, task: Task) -> bool:
 
 
 def _best_move(
-    service: Service, simulation: SimulatedNodeLoads, tasks: Iterable[Task], even_totals: bool
+    service: Service,
+    simulation: SimulatedNodeLoads,
+    tasks: Iterable[Task],
+    items: ItemRequirement | None,
+    even_totals: bool,
 ) -> TaskMove | None:
     """Return a move from the most loaded node to the least loaded node that accepts the task."""
     spread, template = ServiceSpread(service, simulation), service.spec.task_template
@@ -248,7 +258,7 @@ def _best_move(
                 done.add(branch)  # later nodes in this branch are no better
                 if not branch:
                     break
-            elif is_worth_moving_to(target, task, template):
+            elif is_worth_moving_to(target, task, template) and (not items or items.is_confirmed_on(target.node)):
                 return TaskMove(service, task, target.node.id)
     return None
 

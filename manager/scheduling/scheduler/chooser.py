@@ -8,7 +8,8 @@ The first rule that yields a node applies:
 3. The best node that has the image, if the slot's node is down or shutting down, and other nodes stand by for the service.
 4. The best node in the spread tree.
 
-Rules 2 to 4 consider the nodes under disk pressure only if no other node fits.
+Rules 2 to 4 consider the nodes under disk pressure only if no other node fits, and those that have not reported the task's
+host items after them.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ from manager.scheduling.scheduler.filters import (
     is_schedulable,
     node_filters_for_task,
 )
+from manager.scheduling.scheduler.host_items import HostItemFilter
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
-from manager.scheduling.scheduler.read_only_paths import ReadOnlyPathFilter
 from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.images.image_waits import find_drain_target
@@ -66,8 +67,8 @@ class NodeChooser:
         self._has_unschedulable_nodes = len(ready) < len(loads)
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
         task_filters = node_filters_for_task(first, spec)
-        paths = [ReadOnlyPathFilter(view, affinity.paths)] if affinity.paths else []
-        self._filters = (*pinned, *task_filters, *paths, *([locality] if locality.volume_nodes else ()))
+        items = [HostItemFilter(view, affinity.items)] if affinity.items else []
+        self._filters = (*pinned, *task_filters, *items, *([locality] if locality.volume_nodes else ()))
         self._pipeline = NodeFilterPipeline(self._filters, filterfalse(is_schedulable, loads))
         has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
         self._prefers_data = has_local_data and not first.node_id and not locality.volume_nodes
@@ -106,13 +107,23 @@ class NodeChooser:
         return None
 
     def _build_tiers(self) -> list[_Tier]:
-        """Split the nodes into those with enough disk space, and those under pressure."""
+        """Split the nodes by their host items, and then into those with enough disk space and those under pressure."""
         tiers = []
-        for has_pressure in (False, True):
-            loads = [load for load in self._ready if load.node.description.disk_pressure == has_pressure]
-            if loads:
-                tiers.append(_Tier(has_pressure, loads, self._build_tree(loads)))
+        for part in self._split_by_items():
+            for has_pressure in (False, True):
+                loads = [load for load in part if load.node.description.disk_pressure == has_pressure]
+                if loads:
+                    tiers.append(_Tier(has_pressure, loads, self._build_tree(loads)))
         return tiers
+
+    def _split_by_items(self) -> list[Sequence[NodeLoad]]:
+        """Return the nodes that have reported the required items, followed by the others."""
+        items = self._affinity.items
+        if items is None or not items.states:
+            return [self._ready]
+        confirmed = [load for load in self._ready if items.is_confirmed_on(load.node)]
+        others = [load for load in self._ready if not items.is_confirmed_on(load.node)]
+        return [confirmed, others]
 
     def _build_tree(self, loads: Sequence[NodeLoad]) -> SpreadTreeBranch | SpreadTreeLeaf:
         return build_spread_tree(self._service_id, loads, spread_labels(self._spec), self._faulty_nodes)

@@ -16,7 +16,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement,
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
 from manager.scheduling.scheduler.filters import is_schedulable, node_filters_for_task
-from manager.scheduling.scheduler.read_only_paths import has_read_only_paths
+from manager.scheduling.scheduler.host_items import has_host_items
 from manager.scheduling.scheduler.replicas import (
     can_be_primary,
     can_host_volumes,
@@ -127,7 +127,7 @@ def _may_save_data_on_stop(view: StoreView, service: Service, task: Task) -> boo
 def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
     load = compute_node_load(view, node)
     for service, task in tasks:
-        if not can_get_standby_image(node, service.id) or not has_read_only_paths(view, service, task.slot, node):
+        if not can_get_standby_image(node, service.id) or not has_host_items(view, service, task.slot, node):
             return False
         template = service.spec.task_template
         if not all(each.accepts_node(load) for each in node_filters_for_task(task, template)):

@@ -10,7 +10,7 @@ While a stack is being imported from Docker Compose, that node takes precedence.
 
 A task that is not pinned prefers the node of its socket group (manager/state/volumes/colocation.py), or else the node with its empty or
 detached anonymous volumes, or else that of the other loopback ports of its stack, or of its group's volumes, or else one that suits
-its whole group. It moves only to a node with its read-only host paths (manager/scheduling/scheduler/read_only_paths.py).
+its whole group. manager/scheduling/scheduler/item_affinity.py then restricts it to the nodes with its host paths, devices and images.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from common.model import Node, Service, SlotPin, SlotPinSpec, Task, TaskSpec, Vo
 from common.model.service import NodePin
 from common.specs.bind_mounts import mounted_host_paths
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
-from manager.scheduling.scheduler.read_only_paths import PathRequirement, find_path_requirement
+from manager.scheduling.scheduler.host_items import ItemRequirement
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
@@ -71,7 +71,8 @@ class NodeAffinity(NamedTuple):
     required: NodePin | None = None
     preferred: frozenset[str] = frozenset()
     is_socket_group_node: bool = False  # the preferred node applies even if the service keeps failing there
-    paths: PathRequirement | None = None  # what the other nodes need, if no node is required
+    items: ItemRequirement | None = None  # what a node needs, if none is required
+    report_wait: str = ""  # describes the nodes' reports that could still change the choice
 
 
 NO_AFFINITY = NodeAffinity()
@@ -127,8 +128,7 @@ def find_node_affinity(
     if pin and _keeps_ports(view, service, pin, template):
         return _require_ports(view, service, pin)
 
-    preference = _find_preferred_nodes(view, group, slot, pin, assigned or {})
-    return preference._replace(paths=find_path_requirement(view, service, slot, template))
+    return _find_preferred_nodes(view, group, slot, pin, assigned or {})
 
 
 def _find_preferred_nodes(

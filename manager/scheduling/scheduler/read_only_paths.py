@@ -1,8 +1,10 @@
 """Decides whether a task of a `shoal up` service may move to a node, given the host paths that it mounts read-only.
 
 Every node reports the state of these paths (worker/agent/volumes/host_paths.py), and a slot's pin records the state on its own node.
-Another node must report each path as present, and as non-empty unless it was empty. A path that was missing requires nothing, and
-neither does a slot that has never started. A node of an earlier release cannot report, so it receives tasks as it did in that release.
+Another node must report each path as present, and as non-empty unless it was empty. A path that was missing requires nothing.
+A node of an earlier release cannot report, so it receives tasks as it did in that release.
+
+This is the first rule of manager/scheduling/scheduler/host_items.py, and the only one that also restricts the task's volumes.
 """
 
 from __future__ import annotations
@@ -15,7 +17,6 @@ from common.model.feature_gates import HOST_PATH_REPORTS
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.volumes.slot_pins import (
     current_slot_pin,
     describe_pinned_node,
@@ -54,23 +55,6 @@ class PathRequirement(NamedTuple):
             f"read-only host path {path} is on {describe_pinned_node(view, self.pin)}: "
             f"copy it to another node, or run `{command}` to continue without it"
         )
-
-
-class ReadOnlyPathFilter:
-    fixed = True
-
-    def __init__(self, view: StoreView, requirement: PathRequirement) -> None:
-        self._view = view
-        self._requirement = requirement
-        self._lacking_path = ""
-
-    def accepts_node(self, load: NodeLoad) -> bool:
-        path = self._requirement.find_lacking_path(load.node)
-        self._lacking_path = self._lacking_path or path
-        return not path
-
-    def explain_rejection(self, count: int, *, alone: bool) -> str:
-        return self._requirement.explain(self._view, self._lacking_path)
 
 
 def find_path_requirement(view: StoreView, service: Service, slot: int, template: TaskSpec) -> PathRequirement | None:

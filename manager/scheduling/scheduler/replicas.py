@@ -13,8 +13,10 @@ from datetime import datetime, timedelta
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
 from common.model.feature_gates import SLOT_VOLUME_MOVES
 from common.model.shared import Mount
+from common.specs.host_items import HostItem, ItemKind
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
+from manager.scheduling.scheduler.host_items import count_missing_items, list_items
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements, has_read_only_paths
@@ -177,7 +179,8 @@ def recently_failed_targets(view: StoreView, placement: VolumePlacement) -> list
 def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], excluded: Container[str]) -> str:
     """Return the ID of the best node, apart from the `excluded` IDs, to move these volumes to, or "" if none fits.
 
-    Their current primaries are preferred, largest volume first, followed by the destination of their socket group and by nodes that
+    Among the nodes that lack the fewest devices and images, their current primaries are preferred, largest volume first,
+    followed by the destination of their socket group and by nodes that
     have a replica.
     """
     group = sorted(group, key=volume_size, reverse=True)
@@ -189,6 +192,8 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
         *_rank_candidates(view, group[0], (), preferred),
     )
     candidates = [node for node in ranked if node.id not in excluded]
+    items = _list_user_items(view, group)
+    candidates.sort(key=lambda node: count_missing_items(node, items))
 
     requirements = [can_be_primary]
     if any(_is_drained(view, p.primary) for p in group):
@@ -198,6 +203,12 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
             if all(is_suitable(view, p, node) and (p.primary == node.id or _can_receive(view, p, node)) for p in group):
                 return node.id
     return ""
+
+
+def _list_user_items(view: StoreView, group: Iterable[VolumePlacement]) -> list[HostItem]:
+    """Return the images and devices without which the users of these volumes cannot start."""
+    users = (service for placement in group for service, _ in services_pinned_to_volume(view, placement.spec.name))
+    return [item for item in list_items(view, users) if item.kind in (ItemKind.IMAGE, ItemKind.DEVICE)]
 
 
 def _is_drained(view: StoreView, node_id: str) -> bool:
@@ -243,17 +254,19 @@ def rank_failover_nodes(
     """Rank the nodes with data of these colocated volumes, by node ID. Higher is better, and the criteria are, in order:
 
     1. Accepts their tasks: it is active, and suits all of their services, including idle readers.
-    2. Is the primary of a volume that has a hard or soft link to them.
-    3. Has the images of their services.
-    4. Is the primary of the fewest volumes.
+    2. Lacks the fewest of their services' devices and never-pulled images.
+    3. Is the primary of a volume that has a hard or soft link to them.
+    4. Has the images of their services.
+    5. Is the primary of the fewest volumes.
 
     `promoted` maps volume names to the new primaries that `view` does not show yet.
     """
     linked_primaries = {promoted.get(other.spec.name, other.primary) for other in _linked_volumes(view, group)}
     promotions = Counter(promoted.values())
     service_ids = {service.id for each in group for service, _ in services_pinned_to_volume(view, each.spec.name)}
+    items = _list_user_items(view, group)
 
-    def rank(node_id: str) -> tuple[bool, bool, bool, int, str]:
+    def rank(node_id: str) -> tuple[bool, int, bool, bool, int, str]:
         node = view.get(Node, node_id)
         volumes = view.size(VolumePlacement, "primary", node_id) + promotions[node_id]
         has_images = node is not None and not any(lacks_standby_image(node, id) for id in service_ids)
@@ -262,7 +275,8 @@ def rank_failover_nodes(
             and node.spec.availability == "active"
             and all(can_be_primary(view, each, node) for each in group)
         )
-        return accepts_tasks, node_id in linked_primaries, has_images, -volumes, node_id
+        missing_items = count_missing_items(node, items) if node else 0
+        return accepts_tasks, -missing_items, node_id in linked_primaries, has_images, -volumes, node_id
 
     node_ids = {node_id for placement in group for node_id in placement.states}
     return {node_id: position for position, node_id in enumerate(sorted(node_ids, key=rank))}
@@ -305,10 +319,11 @@ def _rank_candidates(
 
     1. Has a current replica.
     2. Reports no error.
-    3. Has replicas of colocated volumes.
-    4. Differs from the primary and the other replicas in the services' spread labels.
-    5. Has older data, most of which is still valid.
-    6. Has the fewest volumes.
+    3. Lacks the fewest of the services' devices and never-pulled images.
+    4. Has replicas of colocated volumes.
+    5. Differs from the primary and the other replicas in the services' spread labels.
+    6. Has older data, most of which is still valid.
+    7. Has the fewest volumes.
     """
     excluded = {placement.primary, *chosen}
     others = (node for node in view.all(Node) if node.id not in excluded and can_host_volumes(node))
@@ -318,8 +333,9 @@ def _rank_candidates(
     holders = [node for id in excluded if (node := view.get(Node, id))]
     specs = [service.spec.task_template for service, _ in services_pinned_to_volume(view, placement.spec.name)]
     labels = {label for spec in specs for label in spread_labels(spec)}
+    items = _list_user_items(view, (placement,))
 
-    def rank(node: Node) -> tuple[bool, bool, bool, int, bool, int, str]:
+    def rank(node: Node) -> tuple[bool, bool, int, bool, int, bool, int, str]:
         state = placement.states.get(node.id)
         shared_labels = sum(
             node_label_value(node, label) == node_label_value(other, label) for label in labels for other in holders
@@ -329,6 +345,7 @@ def _rank_candidates(
         return (
             not has_current_replica(placement, node.id),
             has_error,
+            count_missing_items(node, items),
             node.id not in preferred,
             shared_labels,
             is_new,

@@ -7,12 +7,12 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from common.model import Node, ServiceSpec
 from common.model.shared import Mount
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.state.volumes.slot_pins import is_pinnable, written_local_paths
+from manager.state.volumes.slot_pins import is_pinnable
 from manager.store.base import StoreView
 
 
 def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> Iterator[str]:
-    """Yield warnings about pinned services, writable bind mounts and anonymous volumes. Single-node clusters get none."""
+    """Yield warnings about pinned services and anonymous volumes. Single-node clusters get none."""
     nodes = [*view.all(Node)]
     if len(nodes) < 2:
         return
@@ -20,34 +20,12 @@ def placement_warnings(view: StoreView, services: Mapping[str, ServiceSpec]) -> 
         reasons = [*dict.fromkeys(pinned.values())]
         more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
         yield f"{_format_service_names(pinned)} {'is' if len(pinned) == 1 else 'are'} pinned to one node: {reasons[0]}{more}"
-    yield from _bind_mount_warnings(view, services, nodes)
     if movable := [key for key, spec in services.items() if _keeps_anonymous_volumes(spec) and _can_move(spec, nodes)]:
         yield (
             f"{_format_service_names(movable)}: anonymous volumes stay on their node, so a task that has data "
             "in one runs only there. Use a named volume, which Shoal can move, replicate and back up. "
             "It starts empty, so copy existing data into it first"
         )
-
-
-def _bind_mount_warnings(
-    view: StoreView, services: Mapping[str, ServiceSpec], nodes: Collection[Node]
-) -> Iterator[str]:
-    """Warn about data in host directories, unless the file's own placement shows that the user expects it to stay on a node."""
-    for key, spec in services.items():
-        path = next(iter(written_local_paths(view, spec.task_template)), "")
-        if not path or not is_pinnable(spec):
-            continue
-        advice = (
-            "Use a named volume, which Shoal can move, replicate and back up, and copy existing data into it first, "
-            "or mount the path read-only"
-        )
-        if _pin_reason(spec):
-            yield f"service {key}: the writable bind mount {path} ties its data to one node. {advice}"
-        elif _can_move(spec, nodes):
-            yield (
-                f"service {key}: the writable bind mount {path} pins it to one node. {advice}. If all nodes "
-                f"share the path, run `shoal swarm update --shared-paths {path}`"
-            )
 
 
 def _mounts(spec: ServiceSpec) -> Sequence[Mount]:

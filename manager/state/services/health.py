@@ -420,6 +420,8 @@ def _describe_pending_task(view: StoreView, service: Service) -> str:
     task = next(tasks_in_phase(view, service, "pending"), None)
     if task is None:
         return ""
+    if task.status.reason == Reason.AWAITS_NODE_REPORTS:
+        return task.status.message
     return _describe_promise_wait(view, service, task) or _PROGRESS_MESSAGES.get(task.status.state, "")
 
 

@@ -27,6 +27,7 @@ MAX_TASKS_PER_RECONCILE = 2000  # tasks changed per reconcile; the commit trigge
 DEFAULT_RESTART_DELAY = 5 * SECOND
 COMPOSE_RESTART_DELAY = SECOND // 10  # matches docker compose
 NOT_UNBLOCKED = (0, 0)  # as `Service.unblocked_generation`: no version has been released since the service started
+PENDING_MESSAGE = "pending task scheduling"
 FAILURE_STATES = (TaskState.FAILED, TaskState.REJECTED)
 EXITED_STATES = (TaskState.COMPLETE, *FAILURE_STATES)
 

@@ -72,6 +72,19 @@ def task_image_names(task: Task) -> list[str]:
     return [spec.image, *mounted_images(spec.mounts)]
 
 
+def is_image_available(images: LocalImageStore, distribution: RegistryOperations, name: str) -> bool:
+    """Return whether a task with `pull_policy: never` could start from the image on this node."""
+    try:
+        return _is_deployed_build(distribution, parse_reference(name)) or bool(images.find(name))
+    except ShoalError:
+        return False
+
+
+def _is_deployed_build(distribution: RegistryOperations, reference: ImageReference) -> bool:
+    """What a deploy built or uploaded counts as local, although it reaches the other nodes through the cluster's registry."""
+    return bool(reference.digest) and distribution.is_cluster_registry(reference.domain)
+
+
 async def _pull_copy_if_missing(
     images: LocalImageStore, distribution: RegistryOperations, task: Task, reference: ImageReference, copy: str
 ) -> None:
@@ -120,8 +133,7 @@ async def _ensure_image(
         missing = f"failed to pull image {image} (pull policy is always)"
     except NotFound as error:
         missing = error.message
-        # What a deploy built or uploaded counts as local, although it reaches the other nodes through the cluster's registry.
-        if policy == "never" and not (reference.digest and distribution.is_cluster_registry(reference.domain)):
+        if policy == "never" and not _is_deployed_build(distribution, reference):
             raise NotFound(f"{missing}, and its pull policy is never", ("image", image)) from None
     try:
         await access.run(partial(_pull, distribution, reference))

@@ -187,7 +187,7 @@ def pinned_node(manager: Api) -> str:
 @pytest.mark.parametrize("client", ["w1", ""])
 async def test_service_stays_with_its_bind_mount_when_deployed_from_elsewhere(manager: Api, client: str) -> None:
     await add_worker(manager, "w1")
-    assert "ties its data to one node. Use a named volume" in (await deploy(manager, bind_service(NODE)))[-1]
+    assert "service db is pinned to one node" in (await deploy(manager, bind_service(NODE)))[-1]
     assert "stays with its data in /srv/shop/data" in (await deploy(manager, bind_service(client)))[0]
     assert pinned_node(manager) == NODE
     project = {"services": {"db": {"image": "busybox", **bind_service(client, "/home/me/data")["db"]}}}

@@ -1,0 +1,83 @@
+"""Lists the items that a task expects on its node, and that Shoal cannot bring there: images, devices and host paths."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import NamedTuple
+
+from common.model import ContainerSpec, TaskSpec
+from common.project_paths import is_files_image
+from common.specs.bind_mounts import (
+    can_hold_data,
+    mount_host_path,
+    normalize_host_path,
+    reported_host_paths,
+    writable_host_paths,
+)
+from common.specs.project_mounts import mounted_images
+
+IMAGE_KEY_PREFIX = "image:"
+
+
+class ItemKind(IntEnum):
+    """Orders the kinds by importance. A task cannot start without the first two."""
+
+    IMAGE = 0
+    DEVICE = 1
+    WRITABLE_PATH = 2
+    READ_ONLY_PATH = 3
+
+
+_NOUNS = {
+    ItemKind.IMAGE: "image",
+    ItemKind.DEVICE: "device",
+    ItemKind.WRITABLE_PATH: "host path",
+    ItemKind.READ_ONLY_PATH: "read-only host path",
+}
+
+
+class HostItem(NamedTuple):
+    kind: ItemKind
+    name: str
+
+    @property
+    def key(self) -> str:
+        """The key in `Assignments.host_paths` and `NodeDescription.host_paths`."""
+        return IMAGE_KEY_PREFIX + self.name if self.kind is ItemKind.IMAGE else self.name
+
+    def __str__(self) -> str:
+        return f"{_NOUNS[self.kind]} {self.name}"
+
+
+def list_host_items(template: TaskSpec, *, has_one_replica: bool) -> list[HostItem]:
+    """Return the task's items. A templated path differs for each task, and is skipped."""
+    container = template.container_spec or ContainerSpec()
+    items = [HostItem(ItemKind.IMAGE, image) for image in _never_pulled_images(container)]
+    items += [HostItem(ItemKind.DEVICE, path) for path in _device_paths(container)]
+    if has_one_replica:
+        items += [HostItem(ItemKind.WRITABLE_PATH, path) for path in writable_host_paths(template).values()]
+    items += [HostItem(ItemKind.READ_ONLY_PATH, path) for path in reported_host_paths(template)]
+    return [item for item in dict.fromkeys(items) if "{{" not in item.name]
+
+
+def _never_pulled_images(container: ContainerSpec) -> list[str]:
+    if container.pull_policy != "never":
+        return []
+    images = (container.image, *mounted_images(container.mounts))
+    return [image for image in images if not is_files_image(image) and not _is_deployed_build(image)]
+
+
+def _is_deployed_build(image: str) -> bool:
+    """Return whether the name is one that a deploy gives to its builds. Nodes pull those under any policy."""
+    return image.startswith("localhost:") and "@" in image
+
+
+def _device_paths(container: ContainerSpec) -> Iterator[str]:
+    """Yield the mapped devices, and those that are bind-mounted, as is common for privileged containers."""
+    for device in container.devices:
+        if device.path_on_host.startswith("/"):
+            yield normalize_host_path(device.path_on_host)
+    for path in map(mount_host_path, container.mounts):
+        if path.startswith("/dev/") and not can_hold_data(path):
+            yield path

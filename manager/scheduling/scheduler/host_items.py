@@ -1,0 +1,236 @@
+"""Decides which nodes suit a task of a `shoal up` service, given its host items (common/specs/host_items.py).
+
+Every node reports the state of all services' items (worker/agent/volumes/host_paths.py). The rules are:
+
+1. A slot keeps the read-only paths that it had on its last node (manager/scheduling/scheduler/read_only_paths.py).
+2. Any other item is required if an eligible node has it. A writable path counts only if it has content.
+3. The items of a hard-linked group apply to all of its members, because the first task that starts decides for the others.
+4. Items are considered in order of importance. One is dropped if no node has it together with the earlier ones.
+5. A node that has not reported an item is not excluded, but is chosen last. The scheduler waits up to REPORT_TIMEOUT for it.
+6. So is the node on which the slot has already started without a read-only path.
+
+Pins and existing volumes take precedence over all of this (manager/scheduling/scheduler/pins.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from datetime import timedelta
+from typing import NamedTuple
+
+from common.model import Node, Service, SlotPin, Task, TaskSpec
+from common.model.feature_gates import HOST_ITEM_REPORTS, HOST_PATH_REPORTS
+from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
+from common.specs.host_items import HostItem, ItemKind
+from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
+from manager.scheduling.scheduler.read_only_paths import PathRequirement, find_path_requirement
+from manager.scheduling.scheduler.usage import NodeLoad
+from manager.state.lookup import node_name, summarize_names
+from manager.state.tasks.slots import desired_replicas
+from manager.state.volumes.colocation import SERVICE_LINKS, ColocationGroup, find_group
+from manager.state.volumes.slot_pins import current_slot_pin, without_shared_paths
+from manager.state.volumes.volumes import find_volume_placement, nodes_with_volume
+from manager.store.base import StoreView
+from manager.store.host_path_keys import declared_host_items
+
+REPORT_TIMEOUT = timedelta(seconds=5)  # from the task's creation
+_RANKS = {PATH_MISSING: 0, PATH_EMPTY: 1, PATH_NON_EMPTY: 2}
+
+
+class ItemRequirement(NamedTuple):
+    """Holds what a task needs from its node.
+
+    - `recorded`: the result of rule 1.
+    - `states`: the state that each of the other required items must at least have.
+    - `own_items`: the service's own items. Only they are named in messages, because the others may belong to another stack.
+    - `pin`: locates the slot, if it has started.
+    - `candidates`: the eligible nodes that pass rule 1.
+    """
+
+    recorded: PathRequirement | None
+    states: dict[HostItem, str]
+    own_items: Sequence[HostItem] = ()
+    pin: SlotPin | None = None
+    candidates: Sequence[Node] = ()
+
+    def accepts(self, node: Node) -> bool:
+        if self.recorded and self.recorded.find_lacking_path(node):
+            return False
+        return self._find_lacking_item(node) is None
+
+    def is_confirmed_on(self, node: Node) -> bool:
+        """Return whether the node has reported all required items."""
+        return all(_has_item(node, item, state) for item, state in self.states.items())
+
+    def is_known_to_lack_item(self, node: Node) -> bool:
+        return any(_lacks_item(node, item, state) for item, state in self.states.items())
+
+    def list_holders(self) -> list[Node]:
+        return [node for node in self.candidates if self.is_confirmed_on(node)] if self.states else []
+
+    def locate(self) -> list[str]:
+        """Return the IDs of the nodes that a rejected task waits for."""
+        holders = [node.id for node in self.list_holders()]
+        return [*holders, self.recorded.pin.node_id] if self.recorded else holders
+
+    def explain_rejection(self, view: StoreView, node: Node) -> str:
+        if self.recorded and (path := self.recorded.find_lacking_path(node)):
+            return self.recorded.explain(view, path)
+
+        item = self._find_lacking_item(node)
+        holders = summarize_names(sorted(map(_describe_holder, self.list_holders())))
+        if item not in self.own_items:
+            return f"it runs together with a service that needs a host path, device or image on {holders}"
+        return f"{item} is on {holders}: provide it on another node to run the task there"
+
+    def _find_lacking_item(self, node: Node) -> HostItem | None:
+        for item, state in self.states.items():
+            if _lacks_item(node, item, state) and not self._has_started_without(node, item):
+                return item
+        return None
+
+    def _has_started_without(self, node: Node, item: HostItem) -> bool:
+        pin = self.pin
+        if pin is None or pin.node_id != node.id:
+            return False
+        return item.kind is ItemKind.READ_ONLY_PATH and item.name in pin.read_only_paths
+
+
+class HostItemFilter:
+    fixed = True
+
+    def __init__(self, view: StoreView, requirement: ItemRequirement) -> None:
+        self._view = view
+        self._requirement = requirement
+        self._rejected: list[Node] = []
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        is_accepted = self._requirement.accepts(load.node)
+        if not is_accepted:
+            self._rejected.append(load.node)
+        return is_accepted
+
+    def explain_rejection(self, count: int, *, alone: bool) -> str:
+        return self._requirement.explain_rejection(self._view, self._rejected[0])
+
+
+def find_item_requirement(view: StoreView, service: Service, slot: int, template: TaskSpec) -> ItemRequirement | None:
+    """Return what a node needs to run the slot's next task, or None if it needs nothing."""
+    recorded = find_path_requirement(view, service, slot, template)
+    group = find_group(view, service, SERVICE_LINKS)
+    own_items = _list_local_items(view, service, template)
+    items = {*own_items, *list_items(view, group.services[1:])}
+    if recorded:
+        items -= {HostItem(ItemKind.READ_ONLY_PATH, path) for path in recorded.states}
+    if not items:
+        return ItemRequirement(recorded, {}) if recorded else None
+
+    eligible = _find_eligible_nodes(view, group, template)
+    candidates = [node for node in eligible if not recorded or not recorded.find_lacking_path(node)]
+    states = select_required_states(items, candidates)
+    return ItemRequirement(recorded, states, own_items, current_slot_pin(view, service, slot), candidates)
+
+
+def has_host_items(view: StoreView, service: Service, slot: int, node: Node) -> bool:
+    """Return whether the node is known to have what the slot's next task needs, so that a healthy task may leave for it."""
+    requirement = find_item_requirement(view, service, slot, service.spec.task_template)
+    return requirement is None or (requirement.accepts(node) and requirement.is_confirmed_on(node))
+
+
+def list_items(view: StoreView, services: Iterable[Service]) -> set[HostItem]:
+    """Return the items of those services that have tasks to run."""
+    active = (service for service in services if desired_replicas(service.spec.mode))
+    return {item for service in active for item in _list_local_items(view, service, service.spec.task_template)}
+
+
+def count_missing_items(node: Node, items: Iterable[HostItem]) -> int:
+    return sum(node.description.host_paths.get(item.key) == PATH_MISSING for item in items)
+
+
+def select_required_states(items: Iterable[HostItem], nodes: Sequence[Node]) -> dict[HostItem, str]:
+    """Apply rules 2 and 4. At least one of the nodes has everything in the result."""
+    states = {}
+    for item in sorted(items):
+        for state in _useful_states(item):
+            if holders := [node for node in nodes if _has_item(node, item, state)]:
+                states[item] = state
+                nodes = holders
+                break
+    return states
+
+
+def is_report_outstanding(nodes: Sequence[Node], items: Collection[HostItem]) -> bool:
+    """Return whether there is a choice of nodes, and one of them is about to report an item."""
+    if len(nodes) < 2:
+        return False
+    connected = (node for node in nodes if node.status.is_in_service and not node.status.is_cut_off)
+    return any(_will_report(node, item) for node in connected for item in items)
+
+
+def _will_report(node: Node, item: HostItem) -> bool:
+    description = node.description
+    if item.key in description.host_paths:
+        return False
+    if HOST_ITEM_REPORTS not in description.features:
+        return HOST_PATH_REPORTS in description.features and item.kind is not ItemKind.IMAGE
+    # An older manager drops this list from the description, and does not request the items either.
+    return description.unchecked_host_paths is not None and item.key not in description.unchecked_host_paths
+
+
+def _useful_states(item: HostItem) -> tuple[str, ...]:
+    return (PATH_NON_EMPTY, PATH_EMPTY) if item.kind is ItemKind.READ_ONLY_PATH else (PATH_NON_EMPTY,)
+
+
+def _has_item(node: Node, item: HostItem, state: str) -> bool:
+    reported = node.description.host_paths.get(item.key, PATH_MISSING)
+    return _RANKS.get(reported, 0) >= _RANKS[state]
+
+
+def _lacks_item(node: Node, item: HostItem, state: str) -> bool:
+    return item.key in node.description.host_paths and not _has_item(node, item, state)
+
+
+def _list_local_items(view: StoreView, service: Service, template: TaskSpec) -> list[HostItem]:
+    """Return the items, except for shared paths and for imported images, which every node can get."""
+    items = declared_host_items(service.spec, template)
+    if not items:
+        return []
+    local = without_shared_paths(view, (item.key for item in items))
+    return [item for item in items if item.key in local and item.name not in service.image_copies]
+
+
+def _find_eligible_nodes(view: StoreView, group: ColocationGroup, template: TaskSpec) -> list[Node]:
+    """Return the nodes that the task could use if it had no items, however full they are, and even if they are down.
+
+    The task goes to a node that suits its whole group, and has the group's volumes, if there is one.
+    """
+    nodes = [node for node in view.all(Node) if _suits(node, template) and _is_in_use(view, group.services[0], node)]
+    others = [member.spec.task_template for member in group.services[1:]]
+    nodes = [node for node in nodes if all(_suits(node, other) for other in others)] or nodes
+    primaries = {*_find_primaries(view, group)}
+    return [node for node in nodes if node.id in primaries] or nodes
+
+
+def _suits(node: Node, template: TaskSpec) -> bool:
+    has_volumes = ExternalVolumeFilter(external_volumes(template)).accepts_node(NodeLoad(node))
+    return has_volumes and node_satisfies_placement(node, template)
+
+
+def _is_in_use(view: StoreView, service: Service, node: Node) -> bool:
+    """Return False for a drained or paused node, unless the service has run there. It then waits for the maintenance to end."""
+    if node.spec.availability == "active":
+        return True
+    return any(task.service_id == service.id for task in view.find(Task, "node", node.id))
+
+
+def _find_primaries(view: StoreView, group: ColocationGroup) -> Iterator[str]:
+    for name in group.volumes:
+        placement = find_volume_placement(view, name)
+        if placement and nodes_with_volume(view, name, ""):
+            yield placement.move_target or placement.primary
+
+
+def _describe_holder(node: Node) -> str:
+    if node.status.state != "ready":
+        return f"node {node_name(node)} ({node.status.state})"
+    return f"node {node_name(node)}"

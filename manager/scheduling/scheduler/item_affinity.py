@@ -1,0 +1,66 @@
+"""Adds a task's host items (manager/scheduling/scheduler/host_items.py) to its affinity, unless a pin or a volume decides its node."""
+
+from __future__ import annotations
+
+from common.model import EPOCH, Node, Service, TaskSpec
+from manager.scheduling.scheduler.host_items import (
+    ItemRequirement,
+    find_item_requirement,
+    is_report_outstanding,
+    list_items,
+    select_required_states,
+)
+from manager.scheduling.scheduler.pins import NodeAffinity
+from manager.state.volumes.colocation import SERVICE_LINKS, Link, find_group
+from manager.state.volumes.slot_pins import find_node_with_anonymous_volumes, is_pinnable
+from manager.store.base import StoreView
+
+_GROUP_WAIT = "waiting for the nodes to report the host paths, devices and images of the services that it runs with"
+
+
+def with_host_items(
+    view: StoreView, service: Service, slot: int, template: TaskSpec, affinity: NodeAffinity
+) -> NodeAffinity:
+    if affinity.required or not is_pinnable(service.spec):
+        return affinity
+
+    if requirement := find_item_requirement(view, service, slot, template):
+        affinity = affinity._replace(items=requirement, report_wait=_describe_report_wait(view, service, requirement))
+        if not affinity.is_socket_group_node and _should_leave_last_node(view, requirement):
+            affinity = affinity._replace(preferred=frozenset())
+    if len(affinity.preferred) > 1:
+        affinity = _prefer_items_of_neighbors(view, service, affinity)
+    return affinity
+
+
+def _describe_report_wait(view: StoreView, service: Service, requirement: ItemRequirement) -> str:
+    for item in requirement.own_items:
+        if is_report_outstanding(requirement.candidates, (item,)):
+            return f"waiting for the nodes to report whether they have {item}"
+
+    items = list_items(view, find_group(view, service, SERVICE_LINKS).services[1:])
+    return _GROUP_WAIT if is_report_outstanding(requirement.candidates, items) else ""
+
+
+def _should_leave_last_node(view: StoreView, requirement: ItemRequirement) -> bool:
+    """Return whether other nodes have an item that the slot's node lacks, and neither a user nor a volume has chosen that node."""
+    pin = requirement.pin
+    if pin is None or pin.repinned_at != EPOCH or find_node_with_anonymous_volumes(view, pin.service_name, pin.slot):
+        return False
+    node = view.get(Node, pin.node_id)
+    return node is not None and requirement.is_known_to_lack_item(node)
+
+
+def _prefer_items_of_neighbors(view: StoreView, service: Service, affinity: NodeAffinity) -> NodeAffinity:
+    """Narrow the choice for the first task of a soft-linked group to the nodes that the other members need."""
+    group = find_group(view, service, [*SERVICE_LINKS, Link.LOOPBACK, Link.SOCKET])
+    items = list_items(view, group.services) if group.soft_links else set()
+    if not items:
+        return affinity
+
+    nodes = [node for id in affinity.preferred if (node := view.get(Node, id)) and node.spec.availability == "active"]
+    if not affinity.report_wait and is_report_outstanding(nodes, items):
+        affinity = affinity._replace(report_wait=_GROUP_WAIT)
+    requirement = ItemRequirement(None, select_required_states(items, nodes), candidates=nodes)
+    holders = frozenset(node.id for node in requirement.list_holders())
+    return affinity._replace(preferred=holders or affinity.preferred)

@@ -1,0 +1,328 @@
+"""Tests that a task starts on a node with its host paths, devices and never-pulled images, in virtual time."""
+
+import pytest
+from msgspec.structs import replace
+
+from common.compose.names import STACK_LABEL
+from common.model import Cluster, ContainerSpec, Node, Service, ServiceSpec, TaskSpec, Version
+from common.model.container import DeviceMapping
+from common.model.feature_gates import HOST_ITEM_REPORTS
+from common.model.service import (
+    Dependency,
+    EndpointSpec,
+    Global,
+    Placement,
+    PortConfig,
+    Replicated,
+    ServiceMode,
+)
+from common.model.shared import Mount
+from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
+from common.reasons import Reason
+from manager.scheduling.scheduler.balance import plan_rebalance_moves
+from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
+from manager.scheduling.scheduler.usage import NodeLoadCache
+from manager.state.services.health import CONVERGING
+from manager.state.tasks.slots import should_task_run
+from manager.state.volumes.repin import plan_repin
+from manager.store.base import PutObject
+from tests.simulation.cluster import Simulation
+from tests.simulation.volumes import SimulatedVolume, volume_service_spec
+
+DEVICE, MEDIA, DATA, IMAGE = "/dev/ttyUSB0", "/srv/media", "/srv/data", "image:local:1"
+KEYS = (DEVICE, MEDIA, DATA, IMAGE)
+NODES = ("a", "b", "c")
+
+
+def spec(*keys: str, name: str = "web", replicas: int = 1, volume: str = "", **placement: object) -> ServiceSpec:
+    """Return a service of `shoal up` that needs these items."""
+    base = volume_service_spec(name, volume=volume)
+    mounts = [*base.task_template.container_spec.mounts]
+    mounts += [
+        Mount(type="bind", source=key, target=key, read_only=key == MEDIA) for key in (MEDIA, DATA) if key in keys
+    ]
+    container = ContainerSpec(
+        image="local:1",
+        pull_policy="never" if IMAGE in keys else "",
+        devices=[DeviceMapping(path_on_host=DEVICE)] if DEVICE in keys else [],
+        mounts=mounts,
+    )
+    template = TaskSpec(container_spec=container, placement=Placement(**placement))
+    return replace(base, task_template=template, mode=ServiceMode(replicated=Replicated(replicas=replicas)))
+
+
+def describe(sim: Simulation, id: str, **fields: object) -> None:
+    node = sim.view.get(Node, id)
+    sim.commit(PutObject(replace(node, description=replace(node.description, **fields))))
+
+
+def report(sim: Simulation, id: str, *present: str, state: str = PATH_NON_EMPTY) -> None:
+    describe(sim, id, host_paths=dict.fromkeys(KEYS, PATH_MISSING) | dict.fromkeys(present, state))
+    sim.settle()
+
+
+def cluster(**present: list[str] | None) -> Simulation:
+    """Return three nodes, which have the given items. One with None has not reported yet."""
+    sim = Simulation()
+    for id in NODES:
+        sim.add_node(id)
+        describe(sim, id, unchecked_host_paths=[])
+        if (keys := present.get(id, [])) is not None:
+            report(sim, id, *keys)
+    return sim
+
+
+def nodes_of(sim: Simulation, service: str = "web") -> list[str]:
+    return sorted(task.node_id for task in sim.running(service))
+
+
+def deploy(sim: Simulation, service: ServiceSpec) -> list[str]:
+    """Create the service, and return its nodes without letting time pass."""
+    sim.create(service.name, service)
+    sim.work()
+    return nodes_of(sim, service.name)
+
+
+def pending_error(sim: Simulation, service: str = "web") -> str:
+    (error,) = {task.status.err for task in sim.tasks(service) if should_task_run(task) and not task.node_id}
+    return error
+
+
+@pytest.mark.parametrize("key", KEYS)
+@pytest.mark.parametrize("holder", NODES)
+def test_first_task_starts_on_the_node_with_its_item(key: str, holder: str) -> None:
+    assert deploy(cluster(**{holder: [key]}), spec(key, volume="data")) == [holder]
+
+
+@pytest.mark.parametrize("key", [DEVICE, MEDIA, IMAGE])
+def test_replicas_spread_over_the_nodes_with_their_item(key: str) -> None:
+    assert deploy(cluster(b=[key], c=[key]), spec(key, replicas=4)) == ["b", "b", "c", "c"]
+
+
+@pytest.mark.parametrize("key", [DEVICE, MEDIA, IMAGE])
+def test_item_that_no_node_has_restricts_nothing(key: str) -> None:
+    assert deploy(cluster(), spec(key, replicas=3)) == ["a", "b", "c"]
+
+
+def test_writable_path_does_not_restrict_several_replicas() -> None:
+    assert deploy(cluster(c=[DATA]), spec(DATA, replicas=3, max_replicas=1)) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize(("key", "expected"), [(DATA, "a"), (MEDIA, "c")])
+def test_empty_directory_counts_only_if_it_is_read_only(key: str, expected: str) -> None:
+    sim = cluster()
+    report(sim, "c", key, state=PATH_EMPTY)
+    assert deploy(sim, spec(key)) == [expected]
+
+
+def test_bind_mounted_device_counts_as_a_device() -> None:
+    container = ContainerSpec(image="web:1", mounts=[Mount(type="bind", source=DEVICE, target=DEVICE)])
+    assert deploy(cluster(c=[DEVICE]), replace(spec(), task_template=TaskSpec(container_spec=container))) == ["c"]
+
+
+def test_shared_path_restricts_nothing() -> None:
+    sim = cluster(c=[MEDIA])
+    sim.commit(PutObject(replace(sim.view.get(Cluster, "cluster"), shared_paths=["/srv"])))
+    assert deploy(sim, spec(MEDIA, replicas=3)) == ["a", "b", "c"]
+
+
+def test_swarm_and_global_services_ignore_their_items() -> None:
+    sim = cluster(b=None, c=[*KEYS])
+    assert deploy(sim, replace(spec(*KEYS, replicas=3), labels={})) == ["a", "b", "c"]
+    assert deploy(sim, replace(spec(*KEYS, name="agent"), mode=ServiceMode(global_=Global()))) == ["a", "b", "c"]
+
+
+def test_constraints_win_over_items() -> None:
+    assert deploy(cluster(c=[*KEYS]), spec(*KEYS, constraints=["node.id!=c"])) == ["a"]
+
+
+def test_items_on_different_nodes_are_ranked_instead_of_blocking_the_task() -> None:
+    assert deploy(cluster(a=[MEDIA], b=[DATA], c=[DEVICE]), spec(*KEYS)) == ["c"]
+    assert deploy(cluster(a=[MEDIA], b=[DEVICE], c=[DEVICE, MEDIA]), spec(*KEYS)) == ["c"]
+
+
+def test_task_waits_for_a_slow_report_and_names_it() -> None:
+    sim = cluster(c=None)
+    assert deploy(sim, spec(MEDIA)) == []
+    assert sim.health().state == CONVERGING
+    assert sim.health().reason == f"waiting for the nodes to report whether they have read-only host path {MEDIA}"
+
+    report(sim, "c", MEDIA)
+    sim.work()
+    assert nodes_of(sim) == ["c"]
+
+
+def test_silent_node_delays_a_task_briefly_and_is_chosen_last() -> None:
+    sim = cluster(a=None, c=[DEVICE])
+    assert deploy(sim, spec(DEVICE)) == []
+    sim.advance(REPORT_TIMEOUT.total_seconds() + 0.1)
+    assert nodes_of(sim) == ["c"]
+
+
+@pytest.mark.parametrize("cause", ["hung", "earlier release"])
+def test_node_that_cannot_report_is_neither_awaited_nor_excluded(cause: str) -> None:
+    sim = cluster(a=None, c=[*KEYS])
+    key = MEDIA if cause == "hung" else IMAGE
+    if cause == "hung":
+        describe(sim, "a", unchecked_host_paths=[MEDIA])
+    else:
+        features = [each for each in sim.view.get(Node, "a").description.features if each != HOST_ITEM_REPORTS]
+        describe(sim, "a", features=features, unchecked_host_paths=None)
+    assert deploy(sim, spec(key, replicas=2, max_replicas=1)) == ["a", "c"]
+
+
+def test_task_without_items_or_without_a_choice_does_not_wait() -> None:
+    sim = cluster(a=None, b=None, c=None)
+    assert deploy(sim, spec(name="plain")) == ["a"]
+    assert deploy(sim, spec(*KEYS, constraints=["node.id==c"])) == ["c"]
+
+
+def test_task_waits_for_a_full_node_with_its_item() -> None:
+    sim = cluster(c=[DEVICE])
+    assert deploy(sim, spec(DEVICE, replicas=2, max_replicas=1)) == ["c"]
+    assert f"device {DEVICE} is on node c" in pending_error(sim)
+
+    report(sim, "a", DEVICE)
+    sim.work()
+    assert nodes_of(sim) == ["a", "c"]
+
+
+def test_task_waits_for_a_down_node_with_its_item() -> None:
+    sim = cluster(c=[DATA])
+    sim.set_node("c", state="down")
+    assert deploy(sim, spec(DATA)) == []
+    assert f"host path {DATA} is on node c (down)" in pending_error(sim)
+    assert sim.health().cause == Reason.NODE_DOWN
+
+
+def test_drained_node_counts_only_for_a_service_that_has_run_there() -> None:
+    sim = cluster(c=[DEVICE])
+    deploy(sim, spec(DEVICE))
+    sim.set_node("c", availability="drain")
+    sim.advance(60)
+    assert f"device {DEVICE} is on node c" in pending_error(sim)
+    assert deploy(sim, spec(DEVICE, name="new")) == ["a"]
+
+    sim.set_node("c", availability="active")
+    sim.advance(60)
+    assert nodes_of(sim) == ["c"]
+
+
+@pytest.mark.parametrize("volume", ["", "data"])
+def test_drain_moves_a_task_to_another_node_with_its_item(volume: str) -> None:
+    sim = cluster(a=[DEVICE], c=[DEVICE])
+    assert deploy(sim, spec(DEVICE, volume=volume)) == ["a"]
+    simulated = SimulatedVolume(sim)
+    sim.set_node("a", availability="drain")
+    for _ in range(6):
+        if volume:
+            simulated.run_round()
+        sim.advance(40)
+    assert nodes_of(sim) == ["c"]
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_running_task_stays_when_another_node_gets_its_item(key: str) -> None:
+    sim = cluster()
+    deploy(sim, spec(key))
+    before = sim.running("web")
+    report(sim, "c", key)
+    sim.change_leader()
+    sim.advance(3600)
+    assert [task.id for task in sim.running("web")] == [task.id for task in before]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        (spec(), spec(DEVICE), "c"),
+        (spec(), spec(MEDIA), "c"),
+        (spec(MEDIA), spec(MEDIA, IMAGE), "c"),
+        (spec(volume="data"), spec(MEDIA, volume="data"), "a"),
+        (spec(DATA), spec(DATA, MEDIA), "a"),
+    ],
+)
+def test_update_follows_the_items_unless_the_task_has_data(old: ServiceSpec, new: ServiceSpec, expected: str) -> None:
+    sim = cluster()
+    assert deploy(sim, old) == ["a"]
+    report(sim, "c", *KEYS)
+    sim.update("web", new)
+    sim.advance(120)
+    assert nodes_of(sim) == [expected]
+
+
+@pytest.mark.parametrize(("max_replicas", "expected"), [(0, ["c", "c", "c"]), (1, ["a", "b", "c"])])
+def test_slot_that_ran_without_its_path_keeps_its_node_as_a_last_resort(max_replicas: int, expected: list[str]) -> None:
+    sim = cluster()
+    service = spec(MEDIA, replicas=3, max_replicas=max_replicas)
+    deploy(sim, service)
+    report(sim, "c", MEDIA)
+    sim.update("web", replace(service, task_template=replace(service.task_template, force_update=1)))
+    sim.advance(300)
+    assert nodes_of(sim) == expected
+    assert sim.service("web").update_status.state == "completed"
+
+
+def test_repin_overrides_a_read_only_path_on_a_healthy_node() -> None:
+    sim = cluster(c=[MEDIA])
+    deploy(sim, spec(MEDIA))
+    sim.commit(*plan_repin(sim.view, "web", sim.view.get(Node, "b")).changes)
+    sim.advance(60)
+    assert nodes_of(sim) == ["b"]
+
+
+def deploy_in_order(sim: Simulation, first: ServiceSpec, second: ServiceSpec) -> None:
+    """Create two services of one stack, of which the second depends on the first."""
+    second = replace(second, depends_on=[Dependency(service=first.name, condition="started")])
+    for each in (first, second):
+        in_stack = replace(each, name=f"home_{each.name}", labels={**each.labels, STACK_LABEL: "home"})
+        sim.commit(PutObject(Service(id=each.name, spec=in_stack, spec_version=Version(index=1))))
+    sim.settle()
+    sim.work()
+
+
+def with_loopback_port(service: ServiceSpec, number: int) -> ServiceSpec:
+    port = PortConfig(target_port=80, published_port=number, publish_mode="host", host_ip="127.0.0.1")
+    return replace(service, endpoint_spec=EndpointSpec(ports=[port]))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (spec(name="db", volume="data"), spec(DEVICE, volume="data")),
+        (spec(DATA, name="db"), spec(DATA, DEVICE)),
+        (with_loopback_port(spec(name="db"), 81), with_loopback_port(spec(DEVICE), 82)),
+    ],
+    ids=["volume", "host path", "loopback"],
+)
+def test_first_member_of_a_group_starts_where_a_later_one_has_its_item(first: ServiceSpec, second: ServiceSpec) -> None:
+    sim = cluster(c=None)
+    deploy_in_order(sim, first, second)
+    assert nodes_of(sim, "db") == []
+
+    report(sim, "c", DEVICE)
+    sim.advance(60)
+    assert nodes_of(sim, "db") == nodes_of(sim) == ["c"]
+
+
+def test_constraint_of_a_later_member_wins_over_an_item() -> None:
+    sim = cluster(c=[MEDIA])
+    deploy_in_order(sim, spec(MEDIA, name="db", volume="data"), spec(volume="data", constraints=["node.id==b"]))
+    sim.advance(60)
+    assert nodes_of(sim, "db") == nodes_of(sim) == ["b"]
+
+
+def test_error_does_not_name_the_path_of_another_service() -> None:
+    sim = cluster(c=[MEDIA])
+    sim.set_node("c", state="down")
+    deploy_in_order(sim, spec(name="db", volume="data"), spec(MEDIA, volume="data"))
+    assert "node c (down)" in pending_error(sim, "db")
+    assert MEDIA not in pending_error(sim, "db")
+
+
+def test_rebalancing_uses_only_the_nodes_with_the_item() -> None:
+    sim = cluster(a=[IMAGE])
+    deploy(sim, spec(IMAGE, replicas=4))
+    report(sim, "c", IMAGE)
+    moves = plan_rebalance_moves(sim.view, NodeLoadCache().node_loads(sim.view), 1000)
+    assert [move.node_id for move in moves] == ["c", "c"]
