@@ -65,6 +65,7 @@ from worker.api.cluster_listener import ClusterApiListener
 from worker.api.containers import archive, execs, logs, port_forward, stats, streams
 from worker.api.containers.containers import routes as container_routes
 from worker.api.diagnostics.runner import NodeDoctor
+from worker.api.docker_listener import DockerSocketListener
 from worker.api.gitops import git_project
 from worker.api.gitops.sandbox_socket import SandboxSocket
 from worker.api.images import image_presence, images, registries, registry_admin
@@ -98,6 +99,7 @@ from worker.engine.lifecycle.execs import ExecManager
 from worker.engine.lifecycle.socket_mounts import refresh_socket_mounts
 from worker.engine.resource_usage import UsageSampler
 from worker.engine.synced_mounts import SyncedMounts
+from worker.host.docker_socket import DockerSocketPath
 from worker.host.events import EventBus
 from worker.host.userns import UserNamespace
 from worker.images.cluster_references import ClusterImageReferences
@@ -436,6 +438,8 @@ class WorkerDaemon:
         find_name_holder = partial(find_stopped_name_holder, self._containers)
         app.middlewares.append(RemoteContainerProxy(manager.get, membership, pool, find_name_holder).middleware)
         app.middlewares.append(DeployRoleAccessControl(self._containers, self._execs, manager.get).authorize)
+        docker_listener = stack.enter_context(DockerSocketListener(settings, DockerSocketPath()))
+        sockets = [str(settings.socket), *docker_listener.list_served_paths()]
         async with asyncio.TaskGroup() as group:
             if audit_queue:
                 group.create_task(audit_queue.run(), name="audit log")
@@ -481,8 +485,9 @@ class WorkerDaemon:
             backup_task = group.create_task(self._backups.run(), name="backups")
             async with server.serve_api(app, settings, tls) as runner:
                 await self._sandbox_socket.listen(runner)
+                await docker_listener.serve(runner)
                 group.create_task(run_with_restarts("TCP API", partial(self._api_listener.run, runner)), name="TCP API")
-                group.create_task(refresh_socket_mounts(self._containers.list(), settings.socket), name="socket mounts")
+                group.create_task(refresh_socket_mounts(self._containers.list(), sockets), name="socket mounts")
                 self._events.publish("daemon", "start", membership.node_id, {"name": settings.socket.name})
                 log.info("ready", socket=str(settings.socket), node=membership.node_id)
                 try:

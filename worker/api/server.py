@@ -11,7 +11,7 @@ import errno
 import os
 import socket
 from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import structlog
@@ -85,14 +85,15 @@ async def serve_api(
     """Listen on every configured host during the block. `tls` is used for the TCP hosts."""
     runner = create_api_runner(app)
     await runner.setup()
-    paths: list[Path] = []
+    files: dict[Path, os.stat_result] = {}
     listeners: list[socket.socket] = []
     try:
         for host in settings.hosts or [f"unix://{settings.socket}"]:
             try:
                 if host.startswith("unix://"):
-                    await _listen_unix(runner, Path(host.removeprefix("unix://")), settings.group)
-                    paths.append(Path(host.removeprefix("unix://")))
+                    path = Path(host.removeprefix("unix://"))
+                    await _listen_unix(runner, path, settings.group)
+                    files[path] = path.stat()
                 else:
                     listeners += await _tcp_sockets(host)
             except OSError as error:
@@ -109,8 +110,15 @@ async def serve_api(
         for sock in listeners:
             sock.close()
         await http.shutdown_server(runner)
-        for path in paths:
-            path.unlink(missing_ok=True)
+        for path, file in files.items():
+            _unlink_unless_replaced(path, file)
+
+
+def _unlink_unless_replaced(path: Path, file: os.stat_result) -> None:
+    """A dockerd that starts later replaces a socket at its own path."""
+    with suppress(FileNotFoundError):
+        if os.path.samestat(path.stat(), file):
+            path.unlink()
 
 
 async def accept_tls_connections(runner: web.AppRunner, sock: socket.socket, tls: ApiTls) -> None:

@@ -16,6 +16,7 @@ from common.errors import NotFound, Unavailable, error_from_status
 from common.model.compose_import import SHOAL_ENGINE
 from common.net.internal_http import create_internal_session
 from common.settings import DaemonSettings
+from worker.host.docker_socket import DockerSocketPath
 
 DOCKER_SOCKET = Path("/run/docker.sock")
 PROJECT_LABEL = "com.docker.compose.project"
@@ -106,6 +107,8 @@ class ComposeEngine:
     async def _request(
         self, method: str, path: str, *, timeout: float | None = REQUEST_TIMEOUT, **options: Any
     ) -> AsyncIterator[aiohttp.ClientResponse]:
+        if self.name != SHOAL_ENGINE and self._socket == DOCKER_SOCKET and DockerSocketPath().is_shoals():
+            raise EngineAbsent(f"{self.name} does not listen at {self._socket}")  # Shoal would carry the request out
         try:
             async with (
                 create_internal_session(aiohttp.UnixConnector(str(self._socket))) as session,

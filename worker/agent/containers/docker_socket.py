@@ -11,10 +11,9 @@ from msgspec.structs import replace
 from common.compose.runtime_policy import runtime_policy
 from common.model import Task
 from common.model.container import HostConfig
-from common.specs.docker_socket import DOCKER_SOCKET_PATHS, is_docker_socket_mount
+from common.specs.docker_socket import is_docker_socket_mount
 from worker.host.docker_roots import find_docker_roots
-
-_DOCKERD_PATHS = ("/usr/bin/dockerd", "/usr/sbin/dockerd", "/usr/local/bin/dockerd")
+from worker.host.docker_socket import DockerSocketPath
 
 
 async def with_daemon_socket(config: HostConfig, task: Task, socket: Path, host: Path = Path("/")) -> HostConfig:
@@ -31,6 +30,7 @@ async def with_daemon_socket(config: HostConfig, task: Task, socket: Path, host:
 
 
 def _has_docker_or_its_socket(host: Path) -> bool:
-    """A stopped Docker counts, so that a task's engine does not depend on which daemon starts first."""
-    paths = (host / path.lstrip("/") for path in (*DOCKER_SOCKET_PATHS, *_DOCKERD_PATHS))
-    return any(map(os.path.lexists, paths)) or bool(find_docker_roots(host))
+    docker_socket = DockerSocketPath(host)
+    if docker_socket.is_shoals():
+        return False
+    return os.path.lexists(docker_socket.path) or docker_socket.belongs_to_docker() or bool(find_docker_roots(host))

@@ -16,6 +16,7 @@ import msgspec
 from common.errors import InvalidArgument
 from common.model.container import HostConfig
 from worker.engine.bundle import bundle_mounts
+from worker.engine.bundle.docker_socket_mounts import create_socket_placeholder, is_missing_docker_socket
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.engine.spec.mounts import missing_bind_source_message
@@ -86,7 +87,9 @@ class ContainerMountPlan:
                 "source": "tmpfs",
                 "options": list(point.options),
             }
-        if point.type == "bind":
+        if is_missing_docker_socket(point):
+            source = create_socket_placeholder(self._container.bundle)
+        elif point.type == "bind":
             source = _prepare_bind_source(point, self._root_owner)
         elif point.type == "image":
             root = next(root for root, other in self._container.record.image_mounts.items() if other is point)

@@ -14,6 +14,7 @@ from common.errors import NoSpace
 from common.fs.durable import write_file_atomically
 from worker.engine.bundle import bundle_mounts, userns
 from worker.engine.bundle.bundle import build_oci_config
+from worker.engine.bundle.docker_socket_mounts import remove_directory_mount_points
 from worker.engine.bundle.mount_plan import ContainerMountPlan
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
@@ -44,6 +45,7 @@ async def create_runtime_container(deps: ContainerDeps, container: Container) ->
     rootfs, sandbox = await gather_pair(deps.images.mount_rootfs(container.id), opening)
     if not container.host_config.readonly_rootfs:
         _require_writable_root(rootfs)
+    remove_directory_mount_points(rootfs, container.record.mounts)
     container.bundle.mkdir(mode=0o710, exist_ok=True)
     root = users.ids if users and users.ids else (0, 0)
     with ContainerMountPlan(container, deps.volumes, deps.images, root) as plan:

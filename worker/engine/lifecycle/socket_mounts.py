@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import partial
-from pathlib import Path
 
 import structlog
 
 from common.aio.daemon_thread import run_in_daemon_thread
+from common.specs.bind_mounts import normalize_host_path
 from worker.engine.container.container import Container
 from worker.engine.container.record import MountPoint
 from worker.runtime import syscalls
@@ -22,11 +22,11 @@ from worker.runtime import syscalls
 log = structlog.get_logger()
 
 
-async def refresh_socket_mounts(containers: Iterable[Container], socket: Path) -> None:
-    """Mount the current `socket` in every running container that has an earlier one. Failures are logged."""
+async def refresh_socket_mounts(containers: Iterable[Container], sockets: Collection[str]) -> None:
+    """Mount the current `sockets` in every running container that has earlier ones. Failures are logged."""
     for container in containers:
         for point in container.record.mounts:
-            if not container.is_alive or point.type != "bind" or point.source != str(socket):
+            if not container.is_alive or point.type != "bind" or normalize_host_path(point.source) not in sockets:
                 continue
             replace_mount = partial(_replace_mount, container.state.pid, point)
             try:
@@ -49,6 +49,9 @@ def _replace_mount(pid: int, point: MountPoint) -> None:
         target = os.path.realpath(point.destination)
         if os.path.samestat(os.stat(target), current):
             return
+
+        if os.path.isdir(target):  # a failed replacement would leave nothing mounted
+            raise IsADirectoryError(f"{point.destination} is a directory")
 
         syscalls.unmount(target, syscalls.MNT_DETACH)
         syscalls.move_mount(os.dup(mount), target)

@@ -10,6 +10,7 @@ from common.model.container import HostConfig
 from common.model.shared import Mount
 from tests.harness.tasks import task
 from worker.agent.containers.docker_socket import with_daemon_socket
+from worker.host.docker_socket import DockerSocketPath
 
 SOURCES = ["/var/run/docker.sock", "/run/docker.sock", "/srv/docker.sock"]
 MAPPED_SOURCES = ["/run/a.sock", "/run/a.sock", "/srv/docker.sock"]
@@ -33,3 +34,12 @@ async def test_only_compose_tasks_are_mapped_on_a_host_with_docker(path: str, tm
 
     assert await map_sources({STACK_LABEL: "shop"}, tmp_path) == SOURCES
     assert await map_sources(COMPOSE_LABELS, tmp_path) == MAPPED_SOURCES
+
+
+async def test_shoals_own_socket_at_dockers_path_does_not_count_as_docker(tmp_path: Path) -> None:
+    path = DockerSocketPath(tmp_path)
+    path.path.parent.mkdir()
+    path.own_path.touch()
+    path.path.hardlink_to(path.own_path)
+
+    assert await map_sources({STACK_LABEL: "shop"}, tmp_path) == MAPPED_SOURCES
