@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.model import ServiceSpec
+from common.model import Node, Service, ServiceSpec
+from common.one_off import ONE_OFF_LABEL
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, has_constraints
@@ -41,18 +42,42 @@ def _docker_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]
 
 
 def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
-    """Warn if the service mounts Docker's socket, but data on several nodes keeps its stack from sharing a node."""
-    watchers = find_socket_watchers(view, spec.labels.get(STACK_LABEL, ""))
-    if not watchers or watchers[0].spec.name != spec.name:
+    """Explain what a mount of Docker's socket misses in a cluster, once for each stack."""
+    stack = spec.labels.get(STACK_LABEL, "")
+    watchers = find_socket_watchers(view, stack)
+    users = watchers or _find_socket_users(view, stack)
+    if not users or users[0].spec.name != spec.name:
         return
-    group = find_group(view, watchers[0], [Link.SOCKET])
-    node_ids = find_data_nodes(view, (service for service in group.services if not has_constraints(service)))
+
+    node_ids = _find_socket_group_data(view, watchers[0]) if watchers else ()
     if len(node_ids) > 1:
         yield (
             "the Docker socket lists only the containers of its own node, but the stack cannot run on one node, because "
             f"it has data on {describe_nodes(view, node_ids)}: bring the data together with `shoal volume move` or "
             "`shoal service repin`"
         )
+    elif view.count(Node) > 1:
+        yield (
+            "the Docker socket lists only the containers of its own node, so this service does not see those on other "
+            "nodes: give it and the services that it must see the same placement constraint"
+        )
+
+
+def _find_socket_users(view: StoreView, stack: str) -> list[Service]:
+    """Return the `shoal up` services that mount the socket, by name. A global one is meant to see only its own node."""
+    users = [
+        service
+        for service in view.find(Service, "docker_socket", stack)
+        if runtime_policy(service.spec.labels).runs_unmodified_files and ONE_OFF_LABEL not in service.spec.labels
+        if service.spec.mode.replicated is not None and not service.pending_delete
+    ]
+    return sorted(users, key=lambda service: service.spec.name)
+
+
+def _find_socket_group_data(view: StoreView, watcher: Service) -> Collection[str]:
+    """Return the nodes that hold data of the services that should run next to `watcher`."""
+    group = find_group(view, watcher, [Link.SOCKET])
+    return find_data_nodes(view, (service for service in group.services if not has_constraints(service)))
 
 
 def _update_order_warnings(spec: ServiceSpec) -> Iterator[str]:

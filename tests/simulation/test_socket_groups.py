@@ -20,6 +20,7 @@ from tests.simulation.volumes import SimulatedVolume, volume_service_spec
 
 NODES = ("node0", "node1", "node2")
 LABELS = {COMPOSE_MODE_LABEL: "", STACK_LABEL: "shop"}
+OTHER_NODES_NOTE = "does not see those on other nodes"
 SOCKET = Mount(type="bind", source="/var/run/docker.sock", target="/var/run/docker.sock", read_only=True)
 
 
@@ -73,9 +74,11 @@ def used_nodes(cluster: Simulation) -> set[str]:
 
 
 def warnings(cluster: Simulation) -> list[str]:
+    """Return the warnings about the proxy's stack, without the note that every cluster gets."""
     proxy = cluster.service("proxy")
     findings = data_location_findings(cluster.view, proxy)
-    return [*spec_warnings(cluster.view, proxy.spec), *(finding.text for finding in findings)]
+    at_deploy = [text for text in spec_warnings(cluster.view, proxy.spec) if OTHER_NODES_NOTE not in text]
+    return [*at_deploy, *(finding.text for finding in findings)]
 
 
 def run_volumes(cluster: Simulation, volumes: list[SimulatedVolume]) -> None:
@@ -195,6 +198,27 @@ def test_tasks_that_do_not_fit_stay_on_another_node(cluster: Simulation) -> None
     assert len(used_nodes(cluster)) == 2
     assert len(cluster.tasks("web")) == 2
     assert warnings(cluster)
+
+
+@pytest.mark.parametrize(
+    ("node_count", "changes", "count"),
+    [
+        (3, {}, 1),
+        (3, {"task_template": service("", SOCKET, constraints=["node.id==node0"]).task_template}, 1),
+        (1, {}, 0),
+        (3, {"mode": ServiceMode(global_=Global())}, 0),
+        (3, {"labels": {STACK_LABEL: "shop"}}, 0),
+    ],
+)
+def test_up_notes_once_that_the_socket_misses_other_nodes(node_count: int, changes: dict[str, Any], count: int) -> None:
+    cluster = Simulation()
+    for id in NODES[:node_count]:
+        cluster.add_node(id)
+    specs = [replace(service(name, SOCKET), **changes) for name in ("proxy", "logs")]
+    deploy(cluster, *specs)
+
+    notes = [text for spec in specs for text in spec_warnings(cluster.view, spec)]
+    assert sum(OTHER_NODES_NOTE in text for text in notes) == count
 
 
 def test_constraint_of_one_service_selects_the_node(cluster: Simulation) -> None:
