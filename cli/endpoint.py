@@ -1,7 +1,7 @@
 """Selects the daemon to connect to, and parses its address.
 
 In order of precedence: -H; --context; SHOAL_HOST, DOCKER_HOST; SHOAL_CONTEXT, DOCKER_CONTEXT; the current context;
-unix:///run/shoal/shoal.sock.
+unix:///run/shoal/shoal.sock. As the `docker` command, the client ignores Shoal's variables and the current context.
 """
 
 from __future__ import annotations
@@ -33,15 +33,28 @@ class ConnectionOptions:
         cacert: str = "",
         cert: str = "",
         key: str = "",
+        *,
+        is_docker_command: bool = False,
     ) -> None:
         self.host, self.context, self.tls, self.tlsverify = host, context, tls, tlsverify
         self.cacert, self.cert, self.key = cacert, cert, key
+        self.is_docker_command = is_docker_command
+
+
+def connection_variables(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Mapping[str, str]:
+    """Return the variables that select the daemon. An install script that calls `docker` means the host that it runs on."""
+    if not options.is_docker_command:
+        return env
+    variables = {name: value for name, value in env.items() if not name.startswith("SHOAL_")}
+    variables["DOCKER_CONTEXT"] = env.get("DOCKER_CONTEXT") or contexts.DEFAULT_CONTEXT
+    return variables
 
 
 def resolve_daemon_endpoint(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> Endpoint:
     """Return the selected daemon's endpoint. Raises CliError for conflicting options, an unknown context or an invalid address."""
     if options.host and options.context:
         raise CliError("conflicting options: specify either -H or --context, not both")
+    env = connection_variables(options, env)
     name, token = selected_context_name(options, env), _read_token(env)
     if name == contexts.DEFAULT_CONTEXT:
         endpoint = parse_daemon_address(_selected_host(options, env) or DEFAULT_HOST, _tls_config(options, env, token))
@@ -69,6 +82,7 @@ def _check_token_is_used(endpoint: Endpoint, token: str) -> Endpoint:
 
 
 def selected_context_name(options: ConnectionOptions, env: Mapping[str, str] = os.environ) -> str:
+    env = connection_variables(options, env)
     return context_name(options.context, _selected_host(options, env), env)
 
 

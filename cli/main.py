@@ -17,9 +17,19 @@ from cli.escape import escape_controls_keep_newlines
 from cli.flags.command import RootCommandGroup
 from cli.session import CliSession
 from common.masking import mask_credentials
-from common.version import VERSION
+from common.version import ENGINE_VERSION, VERSION
 
 _CLIENT_KEY = __name__
+
+
+def _print_version(ctx: click.Context, _: click.Parameter, is_requested: bool) -> None:
+    if not is_requested or ctx.resilient_parsing:
+        return
+    if ctx.params.get("as_docker"):
+        print(f"Docker version {ENGINE_VERSION}, build shoal")  # scripts would mistake a second number for the version
+    else:
+        print(f"Shoal version {VERSION}")
+    ctx.exit()
 
 
 @click.group(
@@ -38,8 +48,12 @@ _CLIENT_KEY = __name__
 @click.option("--tlscert", default="", metavar="FILE", help="Path to the TLS client certificate")
 @click.option("--tlskey", default="", metavar="FILE", help="Path to the TLS client key")
 @click.option("--tlsverify", is_flag=True, help="Use TLS and verify the daemon")
-@click.version_option(VERSION, "-v", "--version", message="Shoal version %(version)s", help="Show the version")
+@click.option("--as-docker", is_flag=True, is_eager=True, hidden=True)  # passed first by the `docker` that setup writes
+@click.option(
+    "-v", "--version", is_flag=True, is_eager=True, expose_value=False, callback=_print_version, help="Show the version"
+)
 def shoal(
+    as_docker: bool,
     config: str | None,
     context: str,
     debug: bool,
@@ -53,7 +67,9 @@ def shoal(
     """Run containers on one machine or across a cluster."""
     if config:
         os.environ["SHOAL_CONFIG"] = config
-    connection_options = ConnectionOptions(host, context, tls, tlsverify, tlscacert, tlscert, tlskey)
+    connection_options = ConnectionOptions(
+        host, context, tls, tlsverify, tlscacert, tlscert, tlskey, is_docker_command=as_docker
+    )
     root = click.get_current_context().find_root()
     root.obj = CliSession(connection_options, debug, root.meta.get(_CLIENT_KEY))
 
@@ -89,6 +105,8 @@ def run_command_line(args: list[str], client: DaemonClient | None = None) -> int
 
 
 def _dispatch(args: list[str], client: DaemonClient | None) -> int:
+    if args == ["--as-docker"]:
+        args = []  # a bare `docker` prints the help
     try:
         with shoal.make_context("shoal", args) as ctx:
             ctx.meta[_CLIENT_KEY] = client

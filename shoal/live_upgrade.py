@@ -19,7 +19,7 @@ from shoal.processes import list_container_pids
 
 def check_live_upgrade(settings: DaemonSettings) -> None:
     """Raise Conflict if the daemon or the containers of an unsupported release are running. This changes nothing."""
-    if not is_unsupported_version(_find_last_version(settings.root)):
+    if not is_unsupported_version(find_last_version(settings.root)):
         return
     if is_directory_locked(settings.root) or list_container_pids(settings.state):
         raise Conflict(
@@ -28,7 +28,7 @@ def check_live_upgrade(settings: DaemonSettings) -> None:
         )
 
 
-def _find_last_version(root: Path) -> str:
+def find_last_version(root: Path) -> str:
     """Return the version that last used the directory, or "" if that is unknown."""
     try:
         return read_stamp(root).shoal

@@ -10,7 +10,7 @@ import click
 from cli import contexts
 from cli.api.errors import CliError
 from cli.context_archive import unpack_cli_context
-from cli.endpoint import DEFAULT_HOST, parse_daemon_address
+from cli.endpoint import DEFAULT_HOST, connection_variables, parse_daemon_address
 from cli.escape import echo
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option, list_format_option
@@ -151,7 +151,8 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
     current = session.context_name
     by_name = contexts.load_docker_contexts() | {name: contexts.load_context(name) for name in contexts.list_contexts()}
     rows = [
-        _context_row(context, current) for context in (_default_context(), *map(by_name.__getitem__, sorted(by_name)))
+        _context_row(context, current)
+        for context in (_default_context(session), *map(by_name.__getitem__, sorted(by_name)))
     ]
     print_list(
         rows,
@@ -181,8 +182,9 @@ def _context_row(context: dict[str, Any], current: str) -> dict[str, Any]:
     }
 
 
-def _default_context() -> dict[str, Any]:
-    host = os.environ.get("SHOAL_HOST") or os.environ.get("DOCKER_HOST") or DEFAULT_HOST
+def _default_context(session: CliSession) -> dict[str, Any]:
+    env = connection_variables(session.connection_options)
+    host = env.get("SHOAL_HOST") or env.get("DOCKER_HOST") or DEFAULT_HOST
     return contexts.new_context(contexts.DEFAULT_CONTEXT, [host], "SHOAL_HOST, DOCKER_HOST or the local daemon")
 
 
@@ -198,11 +200,13 @@ def show(session: CliSession) -> None:
 def use(session: CliSession, name: str) -> None:
     contexts.set_current_context(name)
     print(f'{name}\nCurrent context is now "{name}"')
-    if session.context_name != name:
-        echo(
-            "Warning: SHOAL_HOST or DOCKER_HOST is set and overrides the context. Unset it to use the context.",
-            err=True,
-        )
+    if session.context_name == name:
+        return
+    if session.connection_options.is_docker_command:
+        warning = f"Only `shoal` uses the current context. For `docker`, set DOCKER_CONTEXT={name}."
+    else:
+        warning = "SHOAL_HOST or DOCKER_HOST is set and overrides the context. Unset it to use the context."
+    echo(f"Warning: {warning}", err=True)
 
 
 @click.command(cls=ShoalCommand, usage="[CONTEXT...]")
@@ -211,7 +215,7 @@ def use(session: CliSession, name: str) -> None:
 @click.pass_obj
 def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
     def fetch(name: str) -> dict[str, Any]:
-        return _default_context() if name == contexts.DEFAULT_CONTEXT else contexts.load_context(name)
+        return _default_context(session) if name == contexts.DEFAULT_CONTEXT else contexts.load_context(name)
 
     print_objects(names or (session.context_name,), fetch, form)
 

@@ -20,7 +20,7 @@ from shoal.install import firewall, service, steps
 from shoal.install.development import choose_development_pool, plan_dev_setting
 from shoal.install.single_node_stacks import check_stacks_run_without_dev
 from shoal.install.teardown import plan_teardown
-from shoal.live_upgrade import check_live_upgrade
+from shoal.live_upgrade import check_live_upgrade, find_last_version
 from shoal.settings import load_settings, read_configured_settings
 from worker.volumes.pool.layout import VolumePoolLayout
 
@@ -39,7 +39,7 @@ def main(argv: Sequence[str]) -> int:
         if not args.remove and _read_resulting_settings(args).dev:
             _print_line(DEVELOPMENT_NOTE)
         if not args.yes:
-            _print_plan(plan, argv, installs=not (args.remove or args.firewall))
+            _print_plan(plan, argv, installs=not (args.remove or args.firewall or args.docker_command))
             return 0
         if os.geteuid() != 0:
             raise ShoalError("setup must run as root")
@@ -49,7 +49,14 @@ def main(argv: Sequence[str]) -> int:
     except (ShoalError, OSError) as error:
         sys.stderr.write(f"shoald: {error}\n")
         return 1
-    if args.firewall:
+    _print_result(args)
+    return 0
+
+
+def _print_result(args: argparse.Namespace) -> None:
+    if args.docker_command:
+        _print_line("`docker` runs Shoal's client.")
+    elif args.firewall:
         _print_line("Shoal's firewall rules are removed." if args.remove else "Shoal's firewall rules are in place.")
     elif args.teardown:
         _print_line("Shoal is stopped, and its data is deleted." if args.delete_data else _describe_kept_data())
@@ -58,7 +65,6 @@ def main(argv: Sequence[str]) -> int:
     else:
         _warn_about_skipped_packages()
         _print_line(_INSTALLED_MESSAGE if steps.SYSTEMD_RUN_DIR.is_dir() else _no_systemd_message())
-    return 0
 
 
 def _describe_kept_data() -> str:
@@ -72,6 +78,8 @@ def _plan_steps(args: argparse.Namespace) -> list[steps.SetupStep]:
         raise ShoalError("--teardown requires --remove, and cannot be combined with --firewall")
     if args.delete_data and not args.teardown:
         raise ShoalError("--delete-data requires --remove --teardown")
+    if args.docker_command:
+        return [*steps.plan_docker_command()]
     if args.firewall and args.remove:
         return [*firewall.plan_removal()]
     if args.firewall:
@@ -93,7 +101,7 @@ def _plan_installation(args: argparse.Namespace) -> list[steps.SetupStep]:
     plan = [
         *plan_dev_setting(args.dev, is_set=was_dev),
         *firewall.plan_initial_rules(opt_out=args.no_firewall, outbound_only=settings.dev),
-        *steps.plan_install(volume_pool),
+        *steps.plan_install(volume_pool, has_data=bool(find_last_version(settings.root))),
     ]
     if steps.SYSTEMD_RUN_DIR.is_dir() and not args.no_wait:
         plan.append(steps.SetupStep("wait for shoald to respond", partial(service.wait_for_daemon, settings)))
@@ -116,6 +124,8 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error("--volume-pool cannot be combined with --remove or --firewall")
     if args.dev is not None and (args.remove or args.firewall):
         parser.error("--dev and --no-dev cannot be combined with --remove or --firewall")
+    if args.docker_command and (args.remove or args.dev is not None or args.volume_pool != AUTO):
+        parser.error("--docker-command can be combined only with --yes")
     return args
 
 
@@ -154,6 +164,9 @@ def _parser() -> argparse.ArgumentParser:
         "--firewall", action="store_true", help="Only add the firewall rules, or with --remove, only remove them"
     )
     scope.add_argument("--no-firewall", action="store_true", help="Leave the firewall unchanged")
+    scope.add_argument(
+        "--docker-command", action="store_true", help="Only make `docker` run Shoal's client, as on a new installation"
+    )
     return parser
 
 

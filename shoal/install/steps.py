@@ -26,6 +26,7 @@ from shoal.install.config_file import store_setting
 from shoal.install.runtime import RUNC, should_use_runc
 from shoal.install.volume_pool import XFS_TOOLS, VolumePoolPlan, plan_volume_pool
 from shoal.settings import find_config_file, find_configured_runtime, read_configured_settings
+from worker.host.docker_socket import DockerSocketPath
 
 UNIT_FILE = Path("/etc/systemd/system/shoald.service")
 SYSCTL_FILE = Path("/etc/sysctl.d/10-shoal.conf")  # sorts early, so that other files override it
@@ -34,6 +35,7 @@ _NEEDRESTART_RULE = """\
 # An unattended restart of shoald can reschedule tasks, and locks a manager that uses autolock.
 $nrconf{override_rc}{qr(^shoald\\.service$)} = 0;
 """
+DOCKER_SOCKET = DockerSocketPath()
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
 APT_LOCK_RETRY_DELAY = 10.0  # seconds
 _APT_LOCK_ATTEMPTS = 60
@@ -47,7 +49,7 @@ class SetupStep(NamedTuple):
     run: Callable[[], object]
 
 
-def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
+def plan_install(volume_pool: str = OFF, *, has_data: bool = False) -> Iterator[SetupStep]:
     """Yield the setup steps. Raises ShoalError if Python is unsuitable, or if missing packages cannot be installed."""
     requirements.check_python_build()
     pool = _plan_pool(volume_pool)
@@ -63,8 +65,9 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
         yield SetupStep(description, partial(store_setting, config_file, "runtime", '"runc"'))
     if not _has_group():
         yield _command_step("groupadd", "--system", DEFAULT_GROUP)
-    if docker_shim.is_docker_missing():
-        yield SetupStep(f"write {docker_shim.SHIM_FILE}, for `docker -H ssh://`", docker_shim.install_shim)
+    if not docker_shim.has_other_docker():
+        is_existing_host = has_data or UNIT_FILE.exists() or docker_shim.is_shim_installed()
+        yield from _shim_steps(runs_client=docker_shim.is_shim_working() or not is_existing_host)
     if pool and volume_pool == AUTO:
         yield SetupStep(f"{pool.describe()}; --volume-pool off skips this", partial(_create_default_pool, pool))
     elif pool:
@@ -78,6 +81,21 @@ def plan_install(volume_pool: str = OFF) -> Iterator[SetupStep]:
             yield _command_step("systemctl", "daemon-reload")
         yield _command_step("systemctl", "enable", UNIT_FILE.name)
         yield SetupStep(f"systemctl restart {service.UNIT}", service.restart_service)
+
+
+def plan_docker_command() -> Iterator[SetupStep]:
+    """Yield the steps that make `docker` run Shoal's client. Raises ShoalError if the host has another `docker`."""
+    if docker_shim.has_other_docker():
+        path = shutil.which("docker") or docker_shim.SHIM_FILE
+        raise ShoalError(f"{path} was not written by Shoal: remove it first, or point it at Shoal with DOCKER_HOST")
+    yield from _shim_steps(runs_client=True)
+
+
+def _shim_steps(*, runs_client: bool) -> Iterator[SetupStep]:
+    if not docker_shim.is_shim_current(runs_client=runs_client):
+        purpose = "which runs Shoal's client" if runs_client else "for `docker -H ssh://`"
+        install = partial(docker_shim.install_shim, runs_client=runs_client)
+        yield SetupStep(f"write {docker_shim.SHIM_FILE}, {purpose}", install)
 
 
 def _package_steps(missing: Sequence[requirements.HostRequirement]) -> Iterator[SetupStep]:
@@ -169,6 +187,8 @@ def plan_uninstall() -> Iterator[SetupStep]:
     for file in (SYSCTL_FILE, NEEDRESTART_FILE):
         if file.exists():
             yield SetupStep(f"remove {file}", file.unlink)
+    if DOCKER_SOCKET.own_path.exists():  # a killed daemon leaves it behind
+        yield SetupStep(f"remove Shoal's socket from {DOCKER_SOCKET.path}", DOCKER_SOCKET.release)
     if docker_shim.is_shim_installed():
         yield SetupStep(f"remove {docker_shim.SHIM_FILE}", docker_shim.SHIM_FILE.unlink)
     if _has_group():

@@ -13,7 +13,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import format_option
 from cli.session import CliSession
 from cli.show.objects import print_object
-from common.version import VERSION
+from common.version import ENGINE_VERSION, VERSION
 
 CLIENT_API_VERSION = "1.51"
 
@@ -22,7 +22,8 @@ CLIENT_API_VERSION = "1.51"
 @format_option
 @click.pass_obj
 def version(session: CliSession, form: str) -> None:
-    client = {"Version": VERSION, "ApiVersion": CLIENT_API_VERSION, "Os": sys.platform, "Host": session.endpoint.url}
+    number = ENGINE_VERSION if session.connection_options.is_docker_command else VERSION
+    client = {"Version": number, "ApiVersion": CLIENT_API_VERSION, "Os": sys.platform, "Host": session.endpoint.url}
     try:
         server, failure = session.client.get("/version"), None
     except CliError as error:

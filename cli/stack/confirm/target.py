@@ -5,11 +5,11 @@ Without this, a bare `shoal up` could silently replace a production stack with t
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
 
 from cli.api.client import DaemonClient
 from cli.compose.find import ProjectFiles
+from cli.endpoint import connection_variables
 from cli.escape import escape_control_chars
 from cli.session import CliSession
 from cli.show.prompt import confirm, is_interactive
@@ -24,7 +24,7 @@ from common.composefile.load import MergedComposeFiles
 def can_ask_about_target(session: CliSession, *, yes: bool) -> bool:
     """A target that the command or SHOAL_HOST names is intended, and the terminal may be that of a CI job."""
     options = session.connection_options
-    is_named = options.context or options.host or os.environ.get("SHOAL_HOST")
+    is_named = options.context or options.host or connection_variables(options).get("SHOAL_HOST")
     return is_interactive() and not yes and not is_named
 
 

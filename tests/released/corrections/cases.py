@@ -38,5 +38,7 @@ CORRECTIONS = {
     "applied-job": Correction("Jobs in other changes", wrong="run run", right="run"),
     "canceled-job": Correction("Canceled jobs", wrong="running", right="stopped"),
     "second-file-job": Correction("Projects of only jobs", wrong="run run", right="run"),
+    "docker-socket": Correction("Docker's socket", wrong="directory", right="socket"),
+    "docker-command": Correction("The docker command", wrong="refuses", right="works"),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }

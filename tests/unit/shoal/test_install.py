@@ -14,6 +14,7 @@ from common.host.firewall import config as firewall_config
 from common.identity import NodeIdentity, NodeIdentityFile
 from common.settings import DaemonSettings
 from shoal.install import command, docker_shim, interpreter, service, steps, volume_pool
+from worker.host.docker_socket import DockerSocketPath
 from worker.runtime import init
 
 PACKAGES = Path(__file__).parents[3] / "packaging/apt.txt"
@@ -39,6 +40,7 @@ class FakeMachine:
         monkeypatch.setattr(steps, "NEEDRESTART_FILE", folder / "etc/needrestart/conf.d/shoal.conf")
         monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
         monkeypatch.setattr(docker_shim, "SHIM_FILE", folder / "local/docker")
+        monkeypatch.setattr(steps, "DOCKER_SOCKET", DockerSocketPath(folder))
         monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
         for limit in kernel_limits.KERNEL_LIMITS:
             limit.path.parent.mkdir(parents=True, exist_ok=True)
@@ -234,6 +236,62 @@ def test_docker_shim_is_installed_and_removed_if_docker_is_missing(machine: Fake
     assert "dial-stdio" in docker_shim.SHIM_FILE.read_text()
     assert command.main(["--remove", "--yes"]) == 0
     assert not docker_shim.SHIM_FILE.exists()
+
+
+def run_shim(*arguments: str) -> subprocess.CompletedProcess[str]:
+    """Run the shim as on a host without Docker's client."""
+    script = docker_shim.SHIM_FILE.read_text().replace("/bin/docker", "/bin/missing-docker")
+    return subprocess.run(["/bin/sh", "-c", script, "docker", *arguments], capture_output=True, text=True, check=False)
+
+
+def test_docker_runs_the_client_on_a_new_installation_and_after_its_upgrades(machine: FakeMachine) -> None:
+    machine.add_commands("conmon", "crun", "git", "shoal")
+    for _ in range(2):
+        assert command.main(["--yes"]) == 0
+        assert run_shim("ps", "-a").returncode == 0
+        assert machine.calls[-1] == "shoal --as-docker ps -a"
+
+
+@pytest.mark.parametrize("trace", ["unit", "data", "shim"])
+def test_docker_refuses_on_an_existing_host_until_an_admin_asks(machine: FakeMachine, trace: str) -> None:
+    machine.add_commands("conmon", "crun", "git", "shoal")
+    if trace == "unit":
+        machine.unit.touch()
+    elif trace == "data":
+        (machine.root / "swarm").mkdir()
+    else:
+        docker_shim.install_shim(runs_client=False)
+
+    assert command.main(["--yes"]) == 0
+    refusal = run_shim("ps")
+    assert refusal.returncode == 127
+    assert refusal.stderr.endswith("shoald setup --docker-command --yes\n")
+
+    calls = machine.calls
+    assert command.main(["--docker-command", "--yes"]) == 0
+    assert machine.calls == calls
+    assert command.main(["--yes"]) == 0
+    assert run_shim("ps").returncode == 0
+
+
+def test_docker_command_does_not_hide_dockers_client(machine: FakeMachine) -> None:
+    machine.add_commands("docker")
+    assert command.main(["--docker-command", "--yes"]) == 1
+    assert not docker_shim.SHIM_FILE.exists()
+
+
+@pytest.mark.parametrize("is_shoals", [True, False])
+def test_remove_deletes_only_shoals_socket_from_dockers_path(machine: FakeMachine, is_shoals: bool) -> None:
+    socket = steps.DOCKER_SOCKET
+    socket.path.parent.mkdir()
+    socket.own_path.touch()
+    if is_shoals:
+        socket.path.hardlink_to(socket.own_path)
+    else:
+        socket.path.touch()
+
+    assert command.main(["--remove", "--yes"]) == 0
+    assert list(socket.path.parent.iterdir()) == ([] if is_shoals else [socket.path])
 
 
 @pytest.mark.parametrize("directory", ["bin", "local"])
