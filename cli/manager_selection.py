@@ -18,7 +18,7 @@ from cli.context_pin import PinnedContext
 from cli.escape import escape_controls_keep_newlines
 from cli.node_addresses import derive_node_addresses
 
-PROBE_TIMEOUT = 20.0  # seconds, including the SSH login
+PROBE_TIMEOUT = 20.0  # seconds, including the SSH login, unless the user's ssh settings allow it more
 
 
 class _Rank(IntEnum):

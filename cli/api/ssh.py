@@ -13,7 +13,7 @@ import stat
 import subprocess
 import sys
 import zlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -21,7 +21,7 @@ from cli.api.errors import CliError
 from common.text.addresses import bracket_ipv6
 
 SSH_FAILURE_EXIT_CODE = 255  # ssh itself failed; any other exit code is the remote command's
-_OPTIONS = ("ConnectTimeout=10", "ServerAliveInterval=5", "ServerAliveCountMax=4", "RemoteCommand=none")
+_UNLIMITED_LOGIN_ALLOWANCE = 120  # seconds; sshd's default LoginGraceTime, after which a jump host stops prompting
 _MAX_CONTROL_DIR_LENGTH = (
     36  # macOS limits a socket's path to 103 bytes, and the temporary name of ssh's socket takes 67
 )
@@ -87,7 +87,9 @@ def build_ssh_command(destination: SshDestination, remote_command: Sequence[str]
 
     If `prompt` is false, ssh fails instead of asking for a password or about a host key. Raises CliError if ssh is not installed.
     """
-    options = [*_OPTIONS, *_sharing_options(destination), *(() if prompt else ("BatchMode=yes",))]
+    options = ["RemoteCommand=none", *_default_timeout_options(destination), *_sharing_options(destination)]
+    if not prompt:
+        options.append("BatchMode=yes")
     flags = [f"-o{option}" for option in options]
     return [_find_ssh(), "-T", *flags, *_login_flags(destination), "--", destination.host, shlex.join(remote_command)]
 
@@ -105,13 +107,51 @@ def resolve_ssh_hostname(destination: SshDestination) -> str:
 
 def resolve_ssh_destination(destination: SshDestination) -> SshDestination:
     """Apply the user's ssh configuration, in which the host may be an alias. The default port is returned as 0."""
-    command = [_find_ssh(), "-G", *_login_flags(destination), "--", destination.host]
-    output = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout
-    settings = dict(re.findall(r"^(hostname|user|port) (\S+)", output.decode(errors="replace"), re.MULTILINE))
+    settings = _read_settings(destination)
     port = int(settings.get("port", destination.port))
     return SshDestination(
         settings.get("hostname", destination.host), settings.get("user", destination.user), 0 if port == 22 else port
     )
+
+
+def read_login_allowance(destination: SshDestination) -> int:
+    """Return the seconds that the user's timeout or jump host adds to a deadline that includes the login."""
+    settings = _read_settings(destination)
+    if not _has_own_connect_settings(settings):
+        return 0
+    timeout = settings.get("connecttimeout", "")
+    if timeout.isdecimal() and int(timeout) > 0:
+        return int(timeout)
+    return _UNLIMITED_LOGIN_ALLOWANCE
+
+
+def _read_settings(destination: SshDestination) -> dict[str, str]:
+    """Return the first word of each setting that applies to the destination, by lowercase name. Those set to `none` are omitted."""
+    command = [_find_ssh(), "-G", *_login_flags(destination), "--", destination.host]
+    try:
+        output = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False).stdout
+    except OSError:
+        return {}  # the login reports why ssh cannot run
+    settings = re.findall(r"^(\w+) (\S+)", output.decode(errors="replace"), re.MULTILINE)
+    return {name: value for name, value in settings if value != "none" or name in ("hostname", "user")}
+
+
+def _has_own_connect_settings(settings: Mapping[str, str]) -> bool:
+    """A proxy counts, because ConnectTimeout also runs while a jump host prompts for a code."""
+    return any(name in settings for name in ("connecttimeout", "proxyjump", "proxycommand"))
+
+
+def _default_timeout_options(destination: SshDestination) -> list[str]:
+    """Return the timeouts that the user has not configured. Options on the command line would override the user's."""
+    settings = _read_settings(destination)
+    options = []
+    if not _has_own_connect_settings(settings):
+        options.append("ConnectTimeout=10")
+    if settings.get("serveraliveinterval", "0") == "0":
+        options.append("ServerAliveInterval=5")
+        if settings.get("serveralivecountmax", "3") == "3":  # ssh's default
+            options.append("ServerAliveCountMax=4")
+    return options
 
 
 def describe_ssh_failure(destination: SshDestination, error_output: str) -> str:

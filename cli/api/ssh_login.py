@@ -18,7 +18,13 @@ from typing import Protocol
 from cli.api import relay
 from cli.api.errors import ConnectError
 from cli.api.relay import FrameChannel, FrameType, MultiplexedStream, start_daemon_thread
-from cli.api.ssh import SSH_FAILURE_EXIT_CODE, SshDestination, close_shared_login, describe_ssh_failure
+from cli.api.ssh import (
+    SSH_FAILURE_EXIT_CODE,
+    SshDestination,
+    close_shared_login,
+    describe_ssh_failure,
+    read_login_allowance,
+)
 from cli.api.ssh_process import RemoteExit, SshProcess, create_socket_pair
 
 _INTERRUPT_CHECK_INTERVAL = 0.25  # seconds; on Windows, Ctrl-C does not interrupt a wait
@@ -109,6 +115,8 @@ class _Login:
     def _wait_until_started(self, timeout: float | None) -> None:
         waited = 0.0
         try:
+            if timeout is not None and not self._started.is_set():
+                timeout += read_login_allowance(self._destination)
             while not self._started.is_set():
                 if timeout is not None and waited >= timeout:
                     raise ConnectError(f"{self._destination.url} did not respond in time")
@@ -158,7 +166,7 @@ def open_stream(
 ) -> RemoteStream:
     """Start a command on a server. If `socket_path` accepts a connection there, the stream leads to that socket instead.
 
-    Logs in if there is no login or it was lost, which `timeout` limits. Raises CliError.
+    Logs in if there is no login or it was lost, which `timeout` limits, extended by the user's ssh settings. Raises CliError.
     """
     with _logins_lock:
         login = _logins.get(destination)

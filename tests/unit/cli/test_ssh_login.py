@@ -22,7 +22,7 @@ from cli.provision.remote import RemoteCommandError, run_over_ssh
 SERVER = SshDestination("server")
 SSH_SCRIPT = """\
 #!/bin/sh
-[ "$1" != -O ] || exit
+case $1 in -O | -G) exit ;; esac
 echo login >>"${0%/*}/logins"
 printf 'Welcome\\nno newline'
 for last; do :; done
