@@ -176,8 +176,8 @@ def up(session: CliSession, /, **given: Any) -> None:
     """Builds the images, pushes them to the cluster's registry, deploys the stack and follows its logs.
 
     Anything that is no longer in the file is removed. Ctrl-C leaves the stack running. On a development node, orphans stay and
-    Ctrl-C stops the services. If you name services, only they and their dependencies are changed, and on a development node
-    the dependencies are neither followed nor stopped.
+    Ctrl-C stops the services. If you name services, only they and their dependencies are changed, and the command returns
+    once the named ones have exited. On a development node, the dependencies are neither followed nor stopped.
     """
     options = read_options(UpOptions, given)
     if session.is_dry_run:

@@ -37,22 +37,26 @@ class Attachment(NamedTuple):
 
 
 def choose_attachment(node: DeployTargetNode, project: ComposeProject, options: UpOptions) -> Attachment:
-    """On a development node, `up SERVICE` only starts the dependencies, which may serve others. Raises CliError."""
+    """`up SERVICE` waits for only the named services. Raises CliError.
+
+    On a development node, it also neither follows nor stops their dependencies, which may serve others.
+    """
     is_development = options.follows_logs and node.is_development
     selected = [*(project.only or project.compose["services"])]
     attached = _find_selected(project, selected, options.attach, "--attach")
     excluded = _find_selected(project, project.compose.declared_services, options.no_attach, "--no-attach")
-    named = _with_pre_start_jobs(options.names, selected) if is_development else []
+    named = _with_pre_start_jobs(options.names, selected)
+    owned = named if named and is_development else selected
 
-    candidates = selected if options.attach_dependencies else named or selected
+    candidates = selected if options.attach_dependencies else owned
     requested = [name for name in attached or candidates if name not in excluded]
     with reporting_compose_errors(EXIT_INVALID_COMPOSE, project.compose):
         logged = [name for name in requested if attached or _is_attached_by_default(project, name)]
     return Attachment(
         logged=logged,
         awaited=named or requested or selected,
-        owned=named or selected,
-        fails_with_dependency=is_development,
+        owned=owned,
+        fails_with_dependency=is_development or bool(named),
         has_prefixes=not options.no_log_prefix,
         has_timestamps=options.timestamps,
     )

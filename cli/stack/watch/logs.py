@@ -42,7 +42,7 @@ class StackLogs:
         """Stream logs until the awaited services have exited or are removed. Service failures are printed among the log lines.
 
         With `restarts`, keep streaming after they have exited, because they may be restarted. Otherwise, each service's first
-        failure gets a full report, and CliError is raised if it keeps an awaited service from starting on a development node.
+        failure gets a full report, and with `fails_with_dependency`, CliError is raised if it keeps an awaited service from starting.
         Raises BrokenPipeError if the reader of the output has exited.
         """
         reported = {name: state.failure_reason for name, state in monitor.poll_health().items()}

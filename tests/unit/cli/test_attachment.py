@@ -42,7 +42,8 @@ def choose(line: str, *, is_development: bool) -> Attachment:
     [
         ("--menu=false", True, "db web", "db mail web", "db mail web"),
         ("web", True, "web", "web", "web"),
-        ("web", False, "db web", "db web", "db web"),
+        ("web", False, "db web", "web", "db web"),
+        ("--attach db web", False, "db", "web", "db web"),
         ("--attach-dependencies web", True, "db web", "web", "web"),
         ("--attach db web", True, "db", "web", "web"),
         ("--attach shop_mail", False, "mail", "mail", "db mail web"),
@@ -52,6 +53,11 @@ def choose(line: str, *, is_development: bool) -> Attachment:
 )
 def test_options_select_the_services(line: str, is_development: bool, logged: str, awaited: str, owned: str) -> None:
     assert choose(line, is_development=is_development)[:3] == (logged.split(), awaited.split(), owned.split())
+
+
+@pytest.mark.parametrize(("line", "expected"), [("web", True), ("", False)])
+def test_failed_dependency_fails_only_named_services_on_a_server(line: str, expected: bool) -> None:
+    assert choose(line, is_development=False).fails_with_dependency == expected
 
 
 @pytest.mark.parametrize("line", ["--attach mail web", "--no-attach wbe"])
