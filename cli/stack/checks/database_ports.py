@@ -1,4 +1,4 @@
-"""Points out the databases that a deploy to a remote cluster publishes on all addresses."""
+"""Points out the databases that a deploy to a server publishes on all addresses."""
 
 from __future__ import annotations
 
@@ -16,11 +16,15 @@ from common.specs.database_ports import DatabasePort, find_database_ports
 
 
 def check_database_ports(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
-    if not stack.is_remote:
+    ports = _find_exposed_ports(checkout.project)
+    if not ports or (stack.is_on_development_node and not stack.is_remote):
         return []
+
+    # A question would block the scripts that run on the server with a terminal.
+    first_severity = Severity.WARNING if stack.is_remote else Severity.ADVICE
     findings = []
-    for port in _find_exposed_ports(checkout.project):
-        severity = Severity.REMINDER if port in stack.published_database_ports else Severity.WARNING
+    for port in ports:
+        severity = Severity.REMINDER if port in stack.published_database_ports else first_severity
         findings.append(Finding(escape_control_chars(f"{port.describe()}: {port.suggest_remedy()}"), severity))
     return findings
 

@@ -11,6 +11,7 @@ class Severity(Enum):
 
     REMINDER = auto()  # an earlier deploy has reported it, so only a plan prints it
     NOTE = auto()  # is added to the plan's notes
+    ADVICE = auto()  # is printed as a warning, and never asks
     QUESTION = auto()  # asks on a terminal, and is otherwise silent
     WARNING = auto()  # asks on a terminal, and warns a script
     CHOICE = auto()  # asks on a terminal whether to keep the services of its Removal, and warns a script

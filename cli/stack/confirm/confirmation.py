@@ -51,6 +51,7 @@ class Confirmation:
             self.report(findings)
             return self.find_strictly_kept(findings)
         self.raise_if_stopped(findings)
+        self.report(_select(findings, Severity.ADVICE))
 
         new = self._take_new(_select(findings, *_QUESTIONS))
         warning = "\n".join(escape_controls_keep_newlines(finding.text) for finding in new)
@@ -79,7 +80,7 @@ class Confirmation:
 
     def report(self, findings: Sequence[Finding]) -> None:
         """Print the warnings without asking. Raises CliError if the command has to stop."""
-        texts = [*map(_format_warning, self._take_new(_select(findings, *_WARNINGS)))]
+        texts = [*map(_format_warning, self._take_new(_select(findings, Severity.ADVICE, *_WARNINGS)))]
         if self._stops_script(findings):
             raise DeployStopped(texts)
         for text in texts:

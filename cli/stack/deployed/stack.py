@@ -183,6 +183,10 @@ class DeployedStack:
         return self._node.client.is_remote
 
     @property
+    def is_on_development_node(self) -> bool:
+        return self._node.is_development
+
+    @property
     def is_own_development_stack(self) -> bool:
         return is_own_development_stack(self._node, self.summary, self._project.files.directory)
 
