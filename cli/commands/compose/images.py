@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from cli.api.errors import ApiError
 from cli.build.ssh_agents import parse_ssh_agent
 from cli.commands.compose.group import progress_option, set_progress_mode
 from cli.compose.diagnostics import EXIT_INVALID_COMPOSE, reporting_compose_errors
@@ -18,20 +17,19 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import no_progress_option
 from cli.flags.types import OptionValueType
 from cli.names.arguments import names_argument
-from cli.pull import pull_image
 from cli.session import CliSession
 from cli.show.status_area import StatusLines
 from cli.stack.build.config import parse_ssh_setting, plan_builds
-from cli.stack.build.images import build_project_images, gets_compose_tags, has_local_image, pin_image, tag_image
+from cli.stack.build.images import build_project_images, gets_compose_tags, pin_image, tag_image
 from cli.stack.build.inputs import BuildInputs
+from cli.stack.build.pull import pull_services
 from cli.stack.build.records import record_builds
-from cli.stack.checkout.shared_images import built_image_name, find_image_building_services
+from cli.stack.checkout.shared_images import built_image_name
 from cli.stack.current import load_current_project
 from cli.stack.deployed.deployed_images import Image
 from cli.stack.deployed.node import DeployTargetNode
 from common.compose.keys import require_compose_map
 from common.compose.values import as_key_value_map
-from common.notation.references import split_image_reference
 
 
 def _parse_agent(text: str) -> tuple[str, str | None]:
@@ -136,7 +134,7 @@ def _keep_named_images(node: DeployTargetNode, project: ComposeProject, built: M
 
 
 @click.command(cls=ShoalCommand, usage="[SERVICE...]", examples=["shoal compose pull", "shoal compose pull db"])
-@click.option("--ignore-buildable", is_flag=True, help="Accepted for compatibility: built images are never pulled")
+@click.option("--ignore-buildable", is_flag=True, help="Skip the images that the project can build")
 @click.option("--ignore-pull-failures", is_flag=True, help="Continue if an image cannot be pulled")
 @click.option("--include-deps", is_flag=True, help="Also pull the images of the services that these depend on")
 @click.option(
@@ -153,6 +151,7 @@ def _keep_named_images(node: DeployTargetNode, project: ComposeProject, built: M
 def pull(
     session: CliSession,
     /,
+    ignore_buildable: bool,
     ignore_pull_failures: bool,
     include_deps: bool,
     policy: str | None,
@@ -163,30 +162,11 @@ def pull(
     """Pulls to the node that you are connected to. Other nodes pull an image when they start a task."""
     project = load_current_project(session, names)
     project = project if include_deps else project._replace(only=project.options.services)
-    pull_services(session, project, quiet=quiet, ignore_failures=ignore_pull_failures, policy=policy)
-
-
-def pull_services(
-    session: CliSession,
-    project: ComposeProject,
-    *,
-    quiet: bool,
-    ignore_failures: bool = False,
-    policy: str | None = None,
-) -> None:
-    """Pull the selected services' images, except those that the project builds or that `pull_policy` excludes."""
-    services, shared = project.compose["services"], find_image_building_services(project)
-    selected = (services[name] for name in project.only or services if name not in shared)
-    images = (s.get("image") for s in selected if not s.get("build") and (policy or s.get("pull_policy")) != "never")
-    node = DeployTargetNode(session.client)
-    for image in dict.fromkeys(map(str, filter(None, images))):
-        repository, tag = split_image_reference(image)
-        is_latest = tag in ("", "latest")  # Compose pulls it even if it is present
-        if policy == "missing" and not is_latest and has_local_image(node, image):
-            continue
-        try:
-            pull_image(session.client, repository, tag or "latest", quiet=quiet)
-        except ApiError as error:
-            if not ignore_failures:
-                raise
-            echo(f"WARNING: cannot pull {image}: {error.reason}", err=True)
+    pull_services(
+        session,
+        project,
+        quiet=quiet,
+        ignore_buildable=ignore_buildable,
+        ignore_failures=ignore_pull_failures,
+        policy=policy,
+    )

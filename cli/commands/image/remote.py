@@ -34,7 +34,7 @@ from common.notation.references import split_image_reference
 def pull(session: CliSession, all_tags: bool, platform: str | None, quiet: bool, image: str | None) -> None:
     """Without a name, pulls the images of the project in the current directory."""
     if image is None:
-        from cli.commands.compose.images import pull_services
+        from cli.stack.build.pull import pull_services
         from cli.stack.current import load_current_project, require_current_project
 
         if all_tags or platform:

@@ -42,6 +42,7 @@ services:
 RESPONSES = {
     "GET /services": json_response([{"ID": "s1", "Spec": {"Name": "shop_web", "Labels": {STACK_LABEL: "shop"}}}]),
     "GET /tasks": json_response([]),
+    "GET /info": json_response({"RegistryConfig": {"Own": "localhost:5000"}}),
     "POST /images/create": chunked_response(b"{}\n"),
 }
 
@@ -107,13 +108,51 @@ def test_down_does_not_import_the_code_that_deploys() -> None:
     subprocess.run([sys.executable, "-c", program], cwd=Path(__file__).parents[3], check=True)
 
 
-@pytest.mark.parametrize("line", ["pull -q", "compose pull -q"])
-def test_pull_skips_images_that_the_project_builds(line: str, daemon: FakeDaemon) -> None:
+def list_pulls(daemon: FakeDaemon) -> list[str]:
+    return [line.partition("fromImage=")[2].partition("&")[0] for line in daemon.lines if "fromImage=" in line]
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("pull -q", "app postgres"),
+        ("compose pull -q", "app postgres"),
+        ("compose pull -q worker", "app"),
+        ("compose pull -q --ignore-buildable", "postgres"),
+    ],
+)
+def test_pull_includes_images_that_the_project_can_build(line: str, expected: str, daemon: FakeDaemon) -> None:
     assert run_command_line(line.split()) == 0
-    assert daemon.lines == [
-        "GET /shoal/v1/cluster/stacks/shop/variables/values?files=1",
-        "POST /images/create?fromImage=postgres&tag=16",
-    ]
+    assert list_pulls(daemon) == expected.split()
+
+
+@pytest.mark.parametrize("policy", ["build", "never"])
+def test_pull_skips_images_that_are_always_built(policy: str, daemon: FakeDaemon, tmp_path: Path) -> None:
+    (tmp_path / "compose.yaml").write_text(COMPOSE.replace("depends_on: [db]", f"pull_policy: {policy}"))
+    assert run_command_line(["compose", "pull", "-q"]) == 0
+    assert list_pulls(daemon) == ["postgres"]
+
+
+@pytest.mark.parametrize(("service", "code"), [("web", 0), ("worker", 0), ("db", 1)])
+def test_failed_pull_is_an_error_only_without_a_build(service: str, code: int, daemon: FakeDaemon) -> None:
+    daemon.responses["POST /images/create"] = chunked_response(b'{"error": "denied"}\n')
+    assert run_command_line(["compose", "pull", "-q", service]) == code
+
+
+@pytest.mark.parametrize(("repository", "expected"), [("app", ["app"]), ("localhost:5000/app", [])])
+def test_pull_keeps_an_image_that_was_built_on_the_node(
+    repository: str, expected: list[str], daemon: FakeDaemon
+) -> None:
+    details = {"Id": "1", "RepoDigests": [f"{repository}@sha256:{'1' * 64}"]}
+    daemon.responses[f"GET {image_api_path('app', 'json')}"] = json_response(details)
+    assert run_command_line(["compose", "pull", "-q", "web"]) == 0
+    assert list_pulls(daemon) == expected
+
+
+def test_pull_leaves_the_name_of_builds_alone_without_a_registry(daemon: FakeDaemon) -> None:
+    daemon.responses["GET /info"] = json_response({})
+    assert run_command_line(["compose", "pull", "-q"]) == 0
+    assert list_pulls(daemon) == ["postgres"]
 
 
 @pytest.mark.parametrize("command", ["build", "compose build"])
@@ -361,7 +400,7 @@ def test_start_fails_after_its_wait_timeout(
 def test_pull_policy_missing_skips_present_images(is_present: bool, pulls: int, daemon: FakeDaemon) -> None:
     if is_present:
         daemon.responses[f"GET {image_api_path('postgres:16', 'json')}"] = json_response({})
-    assert run_command_line(["compose", "pull", "-q", "--policy", "missing", "--no-parallel"]) == 0
+    assert run_command_line(["compose", "pull", "-q", "--policy", "missing", "--no-parallel", "db"]) == 0
     assert sum(line.startswith("POST") for line in daemon.lines) == pulls
 
 
