@@ -117,6 +117,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `suspected_routes`: the routes whose requests mostly fail on this node, and when it noticed that.
     - `free_space`: the approximate bytes available for volume replicas; None if not reported.
     - `devices`: the names of its CDI devices; None for an earlier release.
+    - `runtimes`: the names of its OCI runtimes; None for an earlier release.
     - `disk_pressure`: its disk is nearly full (worker/disk/pressure.py), so new tasks prefer other nodes.
     - `disk_full`: the disk of its data or of its volumes has no free blocks or inodes.
     - `read_only_directory`: a data directory whose disk is read-only. The node disconnects after a minute of that.
@@ -184,6 +185,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     certificate_expiry: int = 0
     from_backup: bool = False
     devices: list[str] | None = None
+    runtimes: list[str] | None = None
 
     @property
     def serves_automatic_routes(self) -> bool:

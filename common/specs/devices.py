@@ -5,11 +5,17 @@ The scheduler uses these rules to choose a node, and the node uses them to injec
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Sequence
 
 from common.model.container import DeviceRequest
 
 GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}  # driver → CDI kind
+NVIDIA_RUNTIME = "nvidia"  # unless a node has a runtime of this name, it stands for the default runtime with CDI
+NO_GPU = "none"  # in NVIDIA_VISIBLE_DEVICES, it selects only the driver's files
+_GPU_CAPABILITIES = {
+    "nvidia": {"nvidia", "compute", "compat32", "graphics", "utility", "video", "display"},
+    "amd": {"amd"},
+}
 
 
 def is_cdi_name(name: str) -> bool:
@@ -45,5 +51,41 @@ def matching_gpus(request: DeviceRequest, available: Collection[str]) -> list[st
 
 
 def _gpu_kind(request: DeviceRequest, available: Collection[str]) -> str | None:
-    kinds = (kind for driver, kind in GPU_KINDS.items() if request.driver in ("", driver))
+    drivers = find_gpu_drivers(request) or [driver for driver in GPU_KINDS if request.driver in ("", driver)]
+    kinds = (GPU_KINDS[driver] for driver in drivers)
     return next((kind for kind in kinds if any(name.startswith(f"{kind}=") for name in available)), None)
+
+
+def find_gpu_drivers(request: DeviceRequest) -> list[str]:
+    """Return the drivers that the request allows, and that have all capabilities of one of its alternatives."""
+    groups = [{*group} for group in request.capabilities or () if group]
+    return [
+        driver
+        for driver, capabilities in _GPU_CAPABILITIES.items()
+        if request.driver in ("", driver) and any("gpu" in group or group <= capabilities for group in groups)
+    ]
+
+
+def is_nvidia_gpu(name: str) -> bool:
+    return name.startswith(f"{GPU_KINDS['nvidia']}=")
+
+
+def has_gpu_request(requests: Sequence[DeviceRequest]) -> bool:
+    """Return whether a request selects GPUs. As in Docker, it then overrides NVIDIA_VISIBLE_DEVICES."""
+    return any(each.driver != "cdi" or any(map(is_nvidia_gpu, each.device_ids or ())) for each in requests)
+
+
+def read_visible_gpus(env: Iterable[str]) -> list[str] | None:
+    """Return the GPUs that a container's variables select for NVIDIA's runtime, or None if they do not decide that."""
+    variables = dict(text.partition("=")[::2] for text in env)
+    value = variables.get("NVIDIA_VISIBLE_DEVICES")
+    if value is None:
+        is_legacy_image = variables.get("CUDA_VERSION") and not variables.get("NVIDIA_REQUIRE_CUDA")
+        return ["all"] if is_legacy_image else None
+
+    names = [name.strip() for name in value.split(",") if name.strip()]
+    if "void" in names:
+        return []
+    if NO_GPU in names:
+        return [NO_GPU]
+    return [name.removeprefix(f"{GPU_KINDS['nvidia']}=") for name in names]

@@ -6,8 +6,9 @@ from collections.abc import Collection, Iterator
 
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
-from common.model import Node, Service, ServiceSpec
+from common.model import Node, NodeDescription, Service, ServiceSpec
 from common.one_off import ONE_OFF_LABEL
+from common.specs.devices import NVIDIA_RUNTIME, is_nvidia_gpu
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, has_constraints
@@ -31,6 +32,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from traefik_label_warnings(view, spec)
     yield from _docker_socket_warnings(view, spec)
     yield from _docker_volume_warnings(view, spec)
+    yield from _runtime_warnings(view, spec)
 
 
 def _docker_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
@@ -91,3 +93,25 @@ def _restart_policy_warnings(spec: ServiceSpec) -> Iterator[str]:
     defaults = ("", "any", "none") if runtime_policy(spec.labels).restarts_as_container else ("", "any")
     if spec.autoscale and policy and (policy.max_attempts or policy.condition not in defaults):
         yield "the restart condition and attempt limit have no effect: an autoscaled service replaces every task that exits"
+
+
+def _runtime_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    container = spec.task_template.container_spec
+    if container is None or not container.runtime:
+        return
+    nodes = [node.description for node in view.all(Node)]
+    if any(_may_have_runtime(node, container.runtime) for node in nodes):
+        return
+
+    if container.runtime == NVIDIA_RUNTIME:
+        remedy = "describe a node's GPUs with `nvidia-ctk cdi generate --output /etc/cdi/nvidia.yaml`"
+    else:
+        available = sorted({name for node in nodes for name in node.runtimes or ()})
+        remedy = f"remove the setting, or use one of {', '.join(available)}"
+    yield f"WARNING: no node has the runtime {container.runtime!r}: {remedy}"
+
+
+def _may_have_runtime(node: NodeDescription, name: str) -> bool:
+    if node.runtimes is None or name in node.runtimes:
+        return True
+    return name == NVIDIA_RUNTIME and any(map(is_nvidia_gpu, node.devices or ()))

@@ -18,6 +18,10 @@ services:
   shared:
     <<: *task
     deploy: {replicas: 2, resources: {reservations: {devices: [{count: 1, capabilities: [gpu]}]}}}
+  visible:
+    <<: *task
+    runtime: nvidia
+    environment: {NVIDIA_VISIBLE_DEVICES: "1"}
   exclusive:
     <<: *task
     deploy: {resources: {reservations: {generic_resources: [discrete_resource_spec: {kind: gpu, value: 1}]}}}
@@ -41,6 +45,7 @@ def test_each_task_gets_the_gpu_that_the_scheduler_chose(tmp_path: Path) -> None
             return result.stdout + result.stderr
 
         until(lambda: "no node has a CDI spec for any GPU" in plan(), "the plan warns about the missing GPU")
+        assert "no node has the runtime 'nvidia'" in plan()
         (specs / "gpus.json").write_text(
             json.dumps({"kind": "nvidia.com/gpu", "devices": [*map(gpu, ("0", "1", "spare"))]})
         )
@@ -50,7 +55,11 @@ def test_each_task_gets_the_gpu_that_the_scheduler_chose(tmp_path: Path) -> None
         def output(service: str) -> list[str]:
             return sorted(host.docker("service", "logs", "--raw", f"models_{service}").splitlines())
 
-        until(lambda: len(output("shared") + output("exclusive")) == 3, "every task has logged its devices")
+        until(
+            lambda: len(output("shared") + output("exclusive") + output("visible")) == 4,
+            "every task has logged its devices",
+        )
         assert output("shared") == ["/dev/gpu0 nvidia.com/gpu=0", "/dev/gpu1 nvidia.com/gpu=1"]
+        assert output("visible") == ["/dev/gpu1"]
         assert output("exclusive") == ["/dev/gpuspare nvidia.com/gpu=spare"]
         assert "nvidia.com/gpu=0, nvidia.com/gpu=1" in host.shoal("node", "inspect", "--pretty", "self").stdout

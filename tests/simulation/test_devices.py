@@ -10,6 +10,7 @@ from common.model.service import Global, Replicated, Reservation, ResourceRequir
 from common.model.shared import DiscreteGenericResource, GenericResource
 from common.specs.node_resources import parse_node_resources
 from manager.store.base import PutObject
+from manager.validation.spec_warnings import spec_warnings
 from tests.simulation.cluster import Simulation, template
 
 ONE_GPU = ["nvidia.com/gpu=0", "nvidia.com/gpu=GPU-a", "nvidia.com/gpu=all"]
@@ -137,3 +138,40 @@ def test_counted_resources_limit_placement(cluster: Simulation) -> None:
     set_devices(cluster, "plain", [], ("license=5",))
     create(cluster, "solver", 3, license=2)
     assert Counter(task.node_id for task in cluster.tasks("solver")) == {"plain": 2, "": 1}
+
+
+def set_runtimes(cluster: Simulation, **runtimes: list[str] | None) -> None:
+    for node in [*cluster.view.all(Node)]:
+        description = replace(node.description, runtimes=runtimes.get(node.id, ["crun"]))
+        cluster.commit(PutObject(replace(node, description=description)))
+
+
+def spec_with_runtime(runtime: str, *env: str) -> ServiceSpec:
+    task = replace(template(), container_spec=ContainerSpec(image="model", runtime=runtime, env=[*env]))
+    return ServiceSpec(name="model", task_template=task, mode=ServiceMode(global_=Global()))
+
+
+@pytest.mark.parametrize(
+    ("env", "plain_runtimes", "expected"),
+    [
+        ("A=1", ["crun"], "one two"),
+        ("NVIDIA_VISIBLE_DEVICES=1", ["crun"], "two"),
+        ("NVIDIA_VISIBLE_DEVICES=void", ["crun"], "plain one two"),
+        ("NVIDIA_VISIBLE_DEVICES=1", ["nvidia"], "plain two"),
+        ("NVIDIA_VISIBLE_DEVICES=1", None, "plain two"),
+    ],
+)
+def test_nvidia_runtime_selects_the_nodes_with_gpus(cluster, env, plain_runtimes, expected) -> None:
+    set_runtimes(cluster, plain=plain_runtimes)
+    cluster.create("model", spec_with_runtime("nvidia", env))
+    assert nodes(cluster, "model") == {*expected.split()}
+
+
+@pytest.mark.parametrize(
+    ("runtime", "plain_runtimes", "warns"),
+    [("runsc", ["crun"], True), ("runsc", ["runsc"], False), ("runsc", None, False), ("nvidia", ["crun"], False)],
+)
+def test_runtime_that_no_node_has_is_a_warning(cluster, runtime, plain_runtimes, warns) -> None:
+    set_runtimes(cluster, plain=plain_runtimes)
+    warnings = spec_warnings(cluster.view, spec_with_runtime(runtime))
+    assert any(f"no node has the runtime '{runtime}'" in text for text in warnings) == warns

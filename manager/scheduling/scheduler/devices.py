@@ -11,7 +11,15 @@ from collections.abc import Sequence
 from common.model import TaskSpec
 from common.model.container import DeviceRequest
 from common.model.shared import GenericResource, NamedGenericResource
-from common.specs.devices import matching_gpus, requested_gpu_count, resolve_device_request
+from common.specs.devices import (
+    NO_GPU,
+    NVIDIA_RUNTIME,
+    has_gpu_request,
+    matching_gpus,
+    read_visible_gpus,
+    requested_gpu_count,
+    resolve_device_request,
+)
 from manager.scheduling.scheduler.usage import NodeLoad
 
 GPU_RESOURCE_KIND = "gpu"
@@ -39,6 +47,27 @@ class DeviceFilter:
         if alone:
             return f"no node has a CDI spec for {missing}"
         return f"no CDI spec for {missing} on {count} node{'s' * (count != 1)}"
+
+
+class NvidiaRuntimeFilter(DeviceFilter):
+    """Requires the GPUs that `runtime: nvidia` stands for, unless the node has, or may have, a runtime of that name."""
+
+    def accepts_node(self, load: NodeLoad) -> bool:
+        runtimes = load.node.description.runtimes
+        return runtimes is None or NVIDIA_RUNTIME in runtimes or super().accepts_node(load)
+
+
+def nvidia_runtime_requests(spec: TaskSpec) -> list[DeviceRequest]:
+    """Return what `runtime: nvidia` needs from a node. Usually the image sets NVIDIA_VISIBLE_DEVICES, and any GPU will do."""
+    container = spec.container_spec
+    if container is None or container.runtime != NVIDIA_RUNTIME or has_gpu_request(container.device_requests):
+        return []
+
+    gpus = read_visible_gpus(container.env)
+    if gpus in ([], [NO_GPU]):
+        return []
+    names = [gpu for gpu in gpus or () if "{{" not in gpu]  # only the node expands templates
+    return [DeviceRequest(driver="nvidia", device_ids=names)]
 
 
 def device_requests(spec: TaskSpec) -> Sequence[DeviceRequest]:

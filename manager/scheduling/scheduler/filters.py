@@ -16,7 +16,12 @@ from common.model import Node, PortConfig, Task, TaskSpec, TaskState
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
 from manager.scheduling.scheduler.constraints import fits_platform, normalize_architecture, parse_constraint
-from manager.scheduling.scheduler.devices import DeviceFilter, device_requests
+from manager.scheduling.scheduler.devices import (
+    DeviceFilter,
+    NvidiaRuntimeFilter,
+    device_requests,
+    nvidia_runtime_requests,
+)
 from manager.scheduling.scheduler.resources import ResourceFilter
 from manager.scheduling.scheduler.usage import (
     NO_RESERVATION,
@@ -211,6 +216,8 @@ def placement_filters(spec: TaskSpec) -> Iterator[NodeFilter]:
         yield PinnedNodeFilter(placement.pinned)
     if requests := device_requests(spec):
         yield DeviceFilter(requests)
+    if requests := nvidia_runtime_requests(spec):
+        yield NvidiaRuntimeFilter(requests)
 
 
 def external_volumes(spec: TaskSpec) -> list[str]:

@@ -14,6 +14,7 @@ from common.compose.runtime_policy import ready_timeout, runtime_policy
 from common.model import SECOND, ContainerSpec, Service, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import Reservation
 from common.model.service_policy import START_FIRST, STOP_FIRST, ServicePolicy, UpdatePolicy
+from common.specs.devices import NVIDIA_RUNTIME
 from manager.state.software import must_run_alone
 from manager.state.tasks.specs import host_mode_ports, is_rolling_back, is_trying_rotated_values, route_ports
 from manager.state.volumes.slot_pins import has_pinned_ports
@@ -175,7 +176,8 @@ def _inherits_anonymous_volume(spec: ServiceSpec) -> bool:
 def _has_exclusive_resources(template: TaskSpec) -> bool:
     container = template.container_spec or ContainerSpec()
     has_static_address = any(each.ipv4_address or each.ipv6_address or each.mac_address for each in template.networks)
-    return has_static_address or bool(container.devices or container.device_requests)
+    has_devices = bool(container.devices or container.device_requests) or container.runtime == NVIDIA_RUNTIME
+    return has_static_address or has_devices
 
 
 def _needs_spare_capacity(template: TaskSpec) -> bool:

@@ -15,6 +15,7 @@ from pathlib import Path, PurePosixPath
 from common.errors import InvalidArgument
 from common.model import Task, TaskState
 from common.protocol.wire import Assignments
+from common.specs.devices import NVIDIA_RUNTIME
 from worker.engine.container.record import ContainerRecord
 from worker.engine.spec.merge import build_environment
 from worker.images.containerpath import resolve_symlinks
@@ -34,7 +35,7 @@ def waits_for_running_task(task: Task, assignments: Assignments) -> bool:
 
 async def check_container_can_start(images: LocalImageStore, record: ContainerRecord) -> None:
     """Raise InvalidArgument if the created container's command or user does not exist."""
-    if record.host.device_requests:
+    if record.host.device_requests or record.host.runtime == NVIDIA_RUNTIME:
         return  # device plugins add files
     rootfs = await images.mount_rootfs(record.id)
     try:

@@ -17,6 +17,7 @@ from worker.host import host
 from worker.host.cdi import discover_cdi_devices
 from worker.host.docker_roots import find_docker_roots
 from worker.host.server_detection import is_server
+from worker.runtime.oci import available_runtimes
 
 _PLUGINS = {
     "Log": ("json-file", "local", "none"),
@@ -37,6 +38,7 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
             generic_resources=parse_node_resources(settings.node_generic_resources),
         ),
         devices=[*discover_cdi_devices(settings.cdi_spec_dirs).devices],
+        runtimes=[*available_runtimes(settings)],
         subnets=routed_host_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
         is_server=not settings.dev and not settings.instance_suffix and is_server(),

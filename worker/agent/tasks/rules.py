@@ -20,6 +20,7 @@ from common.model.task import LISTENING_UNHEALTHY_MESSAGE, RESTARTING_MESSAGE, U
 from common.one_off import ONE_OFF_LABEL
 from common.protocol.wire import Assignments
 from common.reasons import Reason
+from common.specs.devices import NVIDIA_RUNTIME
 from worker.agent.base import ContainerPhase, ObservedContainer
 from worker.agent.containers.exit_message import describe_oom_kill
 from worker.agent.containers.slot_hostname import hostname_to_report
@@ -130,7 +131,7 @@ class TrackedTask:
     def has_own_network_stack(self) -> bool:
         """Return whether the task uses a sandboxing runtime such as gVisor, whose sockets the kernel does not list."""
         spec = self.task.spec.container_spec if self.task and self.task.spec else None
-        return spec is not None and spec.runtime not in ("", "runc", "crun")
+        return spec is not None and spec.runtime not in ("", "runc", "crun", NVIDIA_RUNTIME)
 
     @property
     def health(self) -> str:

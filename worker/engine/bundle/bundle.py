@@ -5,16 +5,20 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import structlog
+
 from common.model.container import HostConfig
 from worker.engine.bundle.limits import oci_resources
 from worker.engine.container.container import Container
-from worker.engine.spec.devices import oci_devices
+from worker.engine.spec.devices import missing_device_warnings, oci_devices
 from worker.engine.spec.merge import build_environment
 from worker.engine.spec.security import SecurityOptions, masked_paths, parse_security, read_only_paths
 from worker.engine.spec.ulimits import oci_rlimits
 from worker.runtime import capabilities
 from worker.runtime.init import INIT_MOUNT_PATH
 from worker.runtime.users import resolve_user
+
+log = structlog.get_logger()
 
 
 def build_oci_config(
@@ -29,6 +33,9 @@ def build_oci_config(
     config, host = container.config, container.host_config
     security = parse_security(host)
     nodes, rules = oci_devices(host)
+    for warning in missing_device_warnings(host):
+        log.warning("mapped device is missing", container=container.id, reason=warning)
+
     spec: dict[str, Any] = {
         "ociVersion": "1.0.2",
         "process": _build_process(container, hostname, rootfs, security),

@@ -12,6 +12,7 @@ import msgspec
 
 from common.errors import NoSpace
 from common.fs.durable import write_file_atomically
+from common.specs.devices import NVIDIA_RUNTIME
 from worker.engine.bundle import bundle_mounts, userns
 from worker.engine.bundle.bundle import build_oci_config
 from worker.engine.bundle.docker_socket_mounts import remove_directory_mount_points
@@ -53,11 +54,11 @@ async def create_runtime_container(deps: ContainerDeps, container: Container) ->
         namespaces = oci_namespaces(container.host_config, deps.index, netns_path(sandbox))
         cgroup = f"{deps.settings.cgroup_root}/{container.id}"
         spec = build_oci_config(container, _hostname(deps, container, sandbox), rootfs, mounts, namespaces, cgroup)
-        device_requests.inject_cdi_devices(spec, container.host_config.device_requests, deps.settings.cdi_spec_dirs)
+        _add_requested_devices(deps, container, spec)
         spec["process"]["env"] = merge_env(link_env, spec["process"]["env"])
         if profile := spec["process"].get("apparmorProfile"):
             await apparmor.ensure_apparmor_profile(profile)
-        # Fall back to the default runtime if the requested one has been uninstalled.
+        # Fall back to the default runtime if the requested one has been uninstalled, or is NVIDIA's.
         runtime = container.host_config.runtime if has_runtime(deps.settings, container.host_config.runtime) else ""
         await _add_seccomp(deps, container, spec, runtime)
         check_userns_compatible(container.host_config, deps.settings)  # the container may predate --userns-remap
@@ -67,6 +68,13 @@ async def create_runtime_container(deps: ContainerDeps, container: Container) ->
         if users is not None:
             chown_pipes(pid, map_to_host_ids(pid, spec["process"]["user"]))
         return pid
+
+
+def _add_requested_devices(deps: ContainerDeps, container: Container, spec: dict[str, Any]) -> None:
+    host = container.host_config
+    if host.runtime == NVIDIA_RUNTIME and not has_runtime(deps.settings, NVIDIA_RUNTIME):
+        device_requests.inject_visible_gpus(spec, host.device_requests, deps.settings.cdi_spec_dirs)
+    device_requests.inject_cdi_devices(spec, host.device_requests, deps.settings.cdi_spec_dirs)
 
 
 def _hostname(deps: ContainerDeps, container: Container, sandbox: NetworkSandbox) -> str:

@@ -1,6 +1,7 @@
 """Resolves device requests through CDI files: `--device vendor.com/class=name` and `--gpus`.
 
-`--gpus` is shorthand for the GPUs of whichever vendor has a CDI file on this host.
+`--gpus` is shorthand for the GPUs of whichever vendor has a CDI file on this host, and `--runtime nvidia` for those that
+NVIDIA_VISIBLE_DEVICES names.
 """
 
 from __future__ import annotations
@@ -14,7 +15,16 @@ import structlog
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
-from common.specs.devices import GPU_KINDS, is_cdi_name, resolve_device_request
+from common.specs.devices import (
+    GPU_KINDS,
+    NO_GPU,
+    find_gpu_drivers,
+    has_gpu_request,
+    is_cdi_name,
+    is_nvidia_gpu,
+    read_visible_gpus,
+    resolve_device_request,
+)
 from worker.engine.spec.devices import device_cgroup_rule, oci_device_node
 from worker.host.cdi import CdiContainerEdits, CdiDeviceNode, CdiMount, discover_cdi_devices
 
@@ -28,7 +38,7 @@ def check_device_requests(requests: Iterable[DeviceRequest]) -> None:
             for name in request.device_ids or ():
                 if not is_cdi_name(name):
                     raise InvalidArgument(f"invalid CDI device {name!r}: expected vendor.com/class=name")
-        elif request.driver not in ("", *GPU_KINDS) or not any("gpu" in group for group in request.capabilities or ()):
+        elif not find_gpu_drivers(request):
             raise Unsupported(
                 f"{_no_driver_message(request)}: supported drivers are cdi and, for GPUs, {' and '.join(GPU_KINDS)}"
             )
@@ -57,6 +67,29 @@ def inject_cdi_devices(spec: dict[str, Any], requests: Sequence[DeviceRequest], 
             if not any(edits is other for other in applied):
                 applied.append(edits)
                 _apply_edits(spec, edits)
+
+
+def inject_visible_gpus(spec: dict[str, Any], requests: Sequence[DeviceRequest], spec_dirs: Sequence[str]) -> None:
+    """Do the work of NVIDIA's runtime with CDI. Raises InvalidArgument for unknown GPUs.
+
+    Call it before `inject_cdi_devices`, because NVIDIA's CDI files overwrite the variable.
+    """
+    gpus = read_visible_gpus(spec["process"]["env"])
+    if not gpus or has_gpu_request(requests):
+        return
+
+    if gpus == [NO_GPU]:
+        _inject_nvidia_driver(spec, spec_dirs)
+    else:
+        names = [f"{GPU_KINDS['nvidia']}={gpu}" for gpu in gpus]
+        inject_cdi_devices(spec, [DeviceRequest(driver="cdi", device_ids=names)], spec_dirs)
+
+
+def _inject_nvidia_driver(spec: dict[str, Any], spec_dirs: Sequence[str]) -> None:
+    devices = discover_cdi_devices(spec_dirs).devices
+    if name := next(filter(is_nvidia_gpu, devices), None):
+        shared_edits, _ = devices[name]
+        _apply_edits(spec, shared_edits)
 
 
 def _requested_device_names(

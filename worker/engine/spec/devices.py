@@ -43,10 +43,9 @@ def check_devices(host: HostConfig) -> None:
 
 
 def oci_devices(host: HostConfig) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """Return (linux.devices, linux.resources.devices). Raises InvalidArgument if a device does not exist."""
+    """Return (linux.devices, linux.resources.devices). Raises InvalidArgument if an unprivileged container's device is missing."""
     if host.privileged:
-        nodes = [oci_device_node(path, path) for path in _host_devices()]
-        return nodes, [{"allow": True, "access": "rwm"}]
+        return _privileged_device_nodes(host), [{"allow": True, "access": "rwm"}]
     nodes, rules = [], _default_rules()
     for mapping in host.devices:
         for path, target in _expand_mapping(mapping):
@@ -54,6 +53,32 @@ def oci_devices(host: HostConfig) -> tuple[list[dict[str, Any]], list[dict[str, 
             nodes.append(node)
             rules.append(device_cgroup_rule(node["type"], node["major"], node["minor"], mapping.cgroup_permissions))
     return nodes, rules + [_parse_rule(text) for text in host.device_cgroup_rules]
+
+
+def missing_device_warnings(host: HostConfig) -> list[str]:
+    """Describe the mappings that a privileged container starts without."""
+    if not host.privileged:
+        return []
+    return [
+        f"{mapping.path_on_host} is not a device on this host, so the container starts without {mapping.path_in_container}"
+        for mapping in _renaming_mappings(host)
+        if not any(_is_device(path) for path, _ in _expand_mapping(mapping))
+    ]
+
+
+def _privileged_device_nodes(host: HostConfig) -> list[dict[str, Any]]:
+    """Return all of the host's devices, and the mapped ones. A mapping replaces the host's device of the same name."""
+    sources = {path: path for path in _host_devices()}
+    for mapping in _renaming_mappings(host):
+        for path, target in _expand_mapping(mapping):
+            if _is_device(path):
+                sources[os.path.normpath(target)] = path
+    return [oci_device_node(path, target) for target, path in sources.items()]
+
+
+def _renaming_mappings(host: HostConfig) -> list[DeviceMapping]:
+    """As in Docker, a privileged container ignores a mapping whose two paths are the same."""
+    return [mapping for mapping in host.devices if mapping.path_in_container not in ("", mapping.path_on_host)]
 
 
 def _default_rules() -> list[dict[str, Any]]:

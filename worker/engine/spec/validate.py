@@ -13,9 +13,10 @@ from common.errors import InvalidArgument, Unsupported
 from common.model.container import ContainerConfig, EndpointSettings, HostConfig, NetworkingConfig, RestartPolicy
 from common.settings import DaemonSettings
 from common.specs.container_checks import check_isolation
+from common.specs.devices import NVIDIA_RUNTIME
 from worker.engine.container.container import TASK_LABEL
 from worker.engine.spec import ports
-from worker.engine.spec.devices import check_devices
+from worker.engine.spec.devices import check_devices, missing_device_warnings
 from worker.engine.spec.health_config import health_warnings, validate_healthcheck
 from worker.engine.spec.log_config import complete_log_config
 from worker.engine.spec.namespaces import (
@@ -110,6 +111,7 @@ def complete_host_config(
         raise InvalidArgument(f"Invalid value {host.oom_score_adj}, range for oom score adj is [-1000, 1000]")
     limited, warnings = validate_resource_limits(host)
     warnings += health_warnings(config.healthcheck)
+    warnings += missing_device_warnings(host)
     assert isinstance(limited, HostConfig)
     if host.network_mode == "host" and (host.port_bindings or host.publish_all_ports):
         warnings.append("Published ports are discarded when using host network mode")
@@ -138,7 +140,7 @@ def _check_supported(host: HostConfig, settings: DaemonSettings) -> None:
     check_isolation(host.isolation)
     if host.storage_opt:
         raise Unsupported("--storage-opt is not supported: the overlay storage driver has no per-container size limit")
-    if host.runtime and not has_runtime(settings, host.runtime):
+    if host.runtime not in ("", NVIDIA_RUNTIME) and not has_runtime(settings, host.runtime):
         runtimes = ", ".join(available_runtimes(settings))
         raise InvalidArgument(f"unknown or invalid runtime name: {host.runtime}: available runtimes are {runtimes}")
     if host.cgroup:

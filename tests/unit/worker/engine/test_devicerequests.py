@@ -9,7 +9,7 @@ import pytest
 
 from common.errors import InvalidArgument, Unsupported
 from common.model.container import DeviceRequest
-from worker.engine.spec.device_requests import check_device_requests, inject_cdi_devices
+from worker.engine.spec.device_requests import check_device_requests, inject_cdi_devices, inject_visible_gpus
 from worker.host.cdi import discover_cdi_devices
 
 GPUS = {
@@ -66,6 +66,8 @@ def test_cdi_device_is_applied_by_name(spec_dirs: list[str]) -> None:
     [
         (DeviceRequest(count=-1, capabilities=[["gpu"]]), ["/dev/gpus"]),
         (DeviceRequest(count=1, capabilities=[["gpu"]]), ["/dev/gpu0"]),
+        (DeviceRequest(count=1, capabilities=[["compute", "video"]]), ["/dev/gpu0"]),
+        (DeviceRequest(driver="nvidia", count=-1, capabilities=[["utility"]]), ["/dev/gpus"]),
         (DeviceRequest(driver="nvidia", device_ids=["0", "all"], capabilities=[["gpu"]]), ["/dev/gpu0", "/dev/gpus"]),
     ],
 )
@@ -153,3 +155,45 @@ def test_unresolvable_device_request_is_rejected(spec_dirs: list[str]) -> None:
         check_device_requests([DeviceRequest(count=-1, capabilities=[["tpu"]])])
     with pytest.raises(InvalidArgument, match="invalid CDI device"):
         check_device_requests([DeviceRequest(driver="cdi", device_ids=["camera"])])
+
+
+@pytest.mark.parametrize(
+    ("variables", "nodes", "has_driver"),
+    [
+        ("NVIDIA_VISIBLE_DEVICES=all", ["/dev/gpus"], True),
+        ("NVIDIA_VISIBLE_DEVICES=0,nvidia.com/gpu=all", ["/dev/gpu0", "/dev/gpus"], True),
+        ("NVIDIA_VISIBLE_DEVICES=none", [], True),
+        ("NVIDIA_VISIBLE_DEVICES=void", [], False),
+        ("NVIDIA_VISIBLE_DEVICES= CUDA_VERSION=8.0", [], False),
+        ("CUDA_VERSION=8.0", ["/dev/gpus"], True),
+        ("CUDA_VERSION=12.0 NVIDIA_REQUIRE_CUDA=cuda>=12.0", [], False),
+        ("", [], False),
+    ],
+)
+def test_nvidia_runtime_follows_the_variables(
+    spec_dirs: list[str], variables: str, nodes: list[str], has_driver: bool
+) -> None:
+    config = minimal_oci_config()
+    config["process"]["env"] = variables.split()
+    inject_visible_gpus(config, [], spec_dirs)
+    assert [node["path"] for node in config["linux"]["devices"]] == nodes
+    assert ("DRIVER=1" in config["process"]["env"]) == has_driver
+
+
+@pytest.mark.parametrize(
+    "reserved",
+    [DeviceRequest(count=1, capabilities=[["gpu"]]), DeviceRequest(driver="cdi", device_ids=["nvidia.com/gpu=0"])],
+)
+def test_reservation_overrides_the_visible_gpus(spec_dirs: list[str], reserved: DeviceRequest) -> None:
+    config = minimal_oci_config()
+    config["process"]["env"] = ["NVIDIA_VISIBLE_DEVICES=all"]
+    inject_visible_gpus(config, [reserved], spec_dirs)
+    assert config["linux"]["devices"] == []
+
+
+@pytest.mark.parametrize("name", ["7", "vendor.com/camera=front"])
+def test_variable_selects_only_existing_gpus(spec_dirs: list[str], name: str) -> None:
+    config = minimal_oci_config()
+    config["process"]["env"] = [f"NVIDIA_VISIBLE_DEVICES={name}"]
+    with pytest.raises(InvalidArgument, match="unresolvable CDI devices"):
+        inject_visible_gpus(config, [], spec_dirs)

@@ -1,5 +1,6 @@
 """Tests validation of ports, devices, security options, log options, namespaces and sysctls."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -8,7 +9,7 @@ from common.api.parse import convert_json_object
 from common.errors import InvalidArgument
 from common.model.container import ContainerConfig, HostConfig, LogConfig
 from common.settings import DaemonSettings
-from worker.engine.spec.devices import check_devices, oci_devices
+from worker.engine.spec.devices import check_devices, missing_device_warnings, oci_devices
 from worker.engine.spec.log_config import (
     LogRotationLimits,
     complete_log_config,
@@ -72,6 +73,26 @@ def test_devices_and_their_rules() -> None:
         {"allow": True, "type": "c", "major": 10, "access": "rw"},
     ]
     assert oci_devices(parse_host_config({"Privileged": True}))[1] == [{"allow": True, "access": "rwm"}]
+
+
+@pytest.mark.parametrize("target", ["/dev/zigbee", "/dev/full"])
+def test_privileged_container_gets_a_mapped_device(target: str, tmp_path: Path) -> None:
+    (tmp_path / "by-id").symlink_to("/dev/zero")
+    mapping = {"PathOnHost": str(tmp_path / "by-id"), "PathInContainer": target, "CgroupPermissions": "r"}
+    host = parse_host_config({"Privileged": True, "Devices": [mapping]})
+    nodes, rules = oci_devices(host)
+    assert [(node["major"], node["minor"]) for node in nodes if node["path"] == target] == [(1, 5)]
+    assert rules == [{"allow": True, "access": "rwm"}]
+    assert missing_device_warnings(host) == []
+
+
+@pytest.mark.parametrize("source", ["/dev/unplugged", "/etc/passwd"])
+def test_missing_device_of_a_privileged_container_only_warns(source: str) -> None:
+    mapping = {"PathOnHost": source, "PathInContainer": "/dev/full", "CgroupPermissions": "rwm"}
+    host = parse_host_config({"Privileged": True, "Devices": [mapping]})
+    assert oci_devices(host) == oci_devices(parse_host_config({"Privileged": True}))
+    (warning,) = missing_device_warnings(host)
+    assert warning.startswith(f"{source} is not a device")
 
 
 @pytest.mark.parametrize(
