@@ -17,6 +17,7 @@ from typing import IO, NamedTuple
 
 from cli.api.errors import CliError
 from cli.build.directory import TAR_END, BuildContextDirectory, single_file_archive
+from cli.build.git_login import hide_git_login, list_git_environments
 from cli.show.files import read_chunks
 from common.errors import InvalidArgument, ShoalError
 from common.fs.gitsource import (
@@ -27,9 +28,9 @@ from common.fs.gitsource import (
     is_download_url,
     ls_remote_command,
     parse_git_url,
-    user_git_environment,
     verify_checkout_commit,
 )
+from common.masking import mask_credentials
 
 _COMPRESSION_MAGIC = (b"\x1f\x8b\x08", b"BZh", b"\xfd7zXZ\0", b"\x28\xb5\x2f\xfd")
 _TAR_MAGIC = (257, b"ustar")
@@ -145,14 +146,17 @@ def _parse_git_source(location: str) -> GitSource | None:
 
 
 def _clone(source: GitSource, target: Path) -> Path:
-    """Clone a repository and return the context directory. Falls back to a full fetch if a shallow one fails."""
+    """Clone a repository and return the context directory."""
+    login = hide_git_login(source.url)
+    source = source._replace(url=login.url)
     try:
-        failure, refs = _run_git(ls_remote_command(source, target))
-        if not failure and _run_git_commands(git_fetch_commands(source, target, refs, full_history=False)):
+        for environment in list_git_environments(login):
+            failure = _fetch(source, target, environment)
+            if not failure:
+                break
             _empty_directory(target)
-            failure = _run_git_commands(git_fetch_commands(source, target, refs, full_history=True))
-        if failure:
-            raise CliError(f"unable to prepare context: fetching {source.url} failed: {failure}")
+        else:
+            raise CliError(mask_credentials(f"unable to prepare context: fetching {source.url} failed: {failure}"))
         verify_checkout_commit(source, target)
         directory = git_context_directory(source, target)
     except InvalidArgument as error:
@@ -162,15 +166,24 @@ def _clone(source: GitSource, target: Path) -> Path:
     return directory
 
 
-def _run_git_commands(commands: list[list[str]]) -> str:
+def _fetch(source: GitSource, target: Path, environment: Mapping[str, str]) -> str:
+    """Return the error message, or "". Falls back to a full fetch if a shallow one fails."""
+    failure, refs = _run_git(ls_remote_command(source, target), environment)
+    if not failure and _run_git_commands(git_fetch_commands(source, target, refs, full_history=False), environment):
+        _empty_directory(target)
+        failure = _run_git_commands(git_fetch_commands(source, target, refs, full_history=True), environment)
+    return failure
+
+
+def _run_git_commands(commands: list[list[str]], environment: Mapping[str, str]) -> str:
     """Run commands until one fails. Return its error message, or "" if all succeed."""
-    return next(filter(None, (_run_git(command)[0] for command in commands)), "")
+    return next(filter(None, (_run_git(command, environment)[0] for command in commands)), "")
 
 
-def _run_git(command: list[str]) -> tuple[str, str]:
+def _run_git(command: list[str], environment: Mapping[str, str]) -> tuple[str, str]:
     """Run a git command and return (error message or "", stdout)."""
     try:
-        result = subprocess.run(command, env=user_git_environment(), capture_output=True, text=True, check=False)
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     except FileNotFoundError:
         raise CliError(GIT_MISSING) from None
     failure = result.stderr.strip() or f"git exited with code {result.returncode}"

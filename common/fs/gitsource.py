@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
-from urllib.parse import parse_qsl
+from urllib.parse import parse_qsl, unquote
 
 from common.errors import InvalidArgument
 from common.text.booleans import parse_bool
@@ -65,6 +65,14 @@ class GitSource(NamedTuple):
         return self._replace(checksum=checksum, reference=self.reference or checksum)
 
 
+class GitLogin(NamedTuple):
+    """Holds a URL without credentials, and those that it had."""
+
+    url: str
+    name: str = ""
+    password: str = ""
+
+
 def is_download_url(address: str) -> bool:
     """Return whether the URL points to a download (an archive or a Dockerfile) instead of a git repository."""
     return address.startswith(_HTTP_SCHEMES) and parse_git_url(address) is None
@@ -90,19 +98,34 @@ def parse_git_url(address: str) -> GitSource | None:
 
 
 def normalize_git_url(address: str) -> str:
-    """Return a repository URL in the form that git accepts. Raises InvalidArgument if it is invalid or has credentials."""
+    """Return a repository URL in the form that git accepts, without the user name of an HTTP URL, which can be a token.
+
+    Raises InvalidArgument if it is invalid or has a password.
+    """
     url = f"https://{address}" if address.startswith("github.com/") else address
     is_supported = url.startswith((*_PREFIXES, *_HTTP_SCHEMES)) or is_scp_address(url)
     if not is_supported or not url.isprintable() or " " in url:
         raise InvalidArgument(
             f"invalid git URL {address!r}: use https://…, http://…, git://…, ssh://… or USER@HOST:PATH"
         )
-    userinfo, at, _ = url.partition("://")[2].partition("/")[0].rpartition("@")
-    if at and (url.startswith(_HTTP_SCHEMES) or ":" in userinfo):
+    if ":" in _read_userinfo(url):
         raise InvalidArgument(
             f"git URL {url} must not contain credentials: store the token in a secret and reference that instead"
         )
-    return url
+    return split_git_login(url).url
+
+
+def split_git_login(url: str) -> GitLogin:
+    """Split the user name and password off an HTTP URL, because every local user can read git's arguments."""
+    userinfo = _read_userinfo(url)
+    if not userinfo or not url.startswith(_HTTP_SCHEMES):
+        return GitLogin(url)
+    name, _, password = userinfo.partition(":")
+    return GitLogin(url.replace(f"{userinfo}@", "", 1), unquote(name), unquote(password))
+
+
+def _read_userinfo(url: str) -> str:
+    return url.partition("://")[2].partition("/")[0].rpartition("@")[0]
 
 
 def _with_query(source: GitSource, query: str, address: str) -> GitSource:

@@ -76,6 +76,7 @@ OFFERED_PROMISES = "offered promises"  # an older primary fences its tasks while
 STRICT_STACKS = (
     "strict stacks"  # an older manager would drop `StackVariables.is_strict` and `StackBuild.confirmed_commit`
 )
+GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -90,6 +91,7 @@ SUPPORTED_FEATURES = [
     VARIABLE_REFERENCES,
     EMPTY_ENV_FILES,
     STACK_BUILDS,
+    GIT_LOGINS,
     REPOSITORY_REPORTS,
     FILE_GENERATIONS,
     FILES_SUBPATHS,

@@ -57,7 +57,7 @@ STORED_KINDS: dict[type[Any], StoredKind] = {
     model.Stack: StoredKind(
         label="stacks",
         audited=("revisions", "follow", "sync_requests"),
-        encrypted=("revisions.templates", "revisions.service_files.template", "builds.log"),
+        encrypted=("revisions.templates", "revisions.service_files.template", "builds.log", "sealed_login"),
         pull_credentials=("credentials",),
     ),
     model.StackVariables: StoredKind(

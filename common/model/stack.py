@@ -353,6 +353,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `revisions`: the most recent ones within MAX_REVISIONS and MAX_REVISIONS_SIZE, oldest first.
     - `contents`, `credentials`: their secret and config data, and registry credentials, encrypted by the Vault.
     - `follow`: the GitOps source, if any. `commit` is the last deployed commit, and `known_hosts` holds SSH host keys.
+    - `sealed_login`: the encrypted user name of the source's URL (manager/stacks/gitops/logins.py).
     - `builds`: those of the latest commits, oldest first. `sync_error` is the error of the last poll.
     - `sync_requests`, `syncs_served`: how many polls users have requested, and how many of those have finished.
     - `files`: the generation of each project volume, by name (manager/state/stacks/path_files.py).
@@ -377,6 +378,7 @@ class Stack(Object, frozen=True, kw_only=True):
     syncs_served: int = 0
     known_hosts: str = msgspec.field(name="Hosts", default="")
     credentials: bytes = msgspec.field(name="Accounts", default=b"")
+    sealed_login: bytes = b""
     directories: dict[str, str] = {}
     project_ids: dict[str, str] = {}
     files: dict[str, FilesGeneration] = {}

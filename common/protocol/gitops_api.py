@@ -14,11 +14,15 @@ REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"
 
 
 class PollRepositoryRequest(Spec, frozen=True, kw_only=True):
-    """Requests the latest commit. `key` is the repository's token or SSH key, and `known_hosts` holds its SSH host keys."""
+    """Requests the latest commit. `key` is the repository's token or SSH key, and `known_hosts` holds its SSH host keys.
+
+    `login` is the user name that the URL had. It is the user of the `key`, or a token itself.
+    """
 
     stack: str
     follow: GitOpsSource
     key: bytes = b""
+    login: str = ""
     known_hosts: str = msgspec.field(name="Hosts", default="")
 
 

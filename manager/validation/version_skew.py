@@ -26,6 +26,7 @@ from common.model import (
 from common.model.feature_gates import (
     BASELINE_FEATURES,
     ENV_FILES,
+    GIT_LOGINS,
     HEALTH_URL,
     MAINTENANCE,
     OPERATIONS,
@@ -132,6 +133,7 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     if HEALTH_URL not in features and any(cluster.web.health_port for cluster in view.all(Cluster)):
         parts.append("health ports")
     parts += _describe_ignored_follow_users(view, features)
+    parts += _describe_ignored_git_logins(view, features)
     parts += _describe_ignored_env_files(view, features)
     parts += _describe_ignored_references(view, features)
     parts += _describe_ignored_strict_stacks(view, features)
@@ -150,6 +152,13 @@ def _describe_ignored_follow_users(view: StoreView, features: Collection[str]) -
         return []
     names = [stack.spec.name for stack in view.all(Stack) if stack.follow and stack.follow.user]
     return [f"users of followed stacks ({summarize_names(names)})"] if names else []
+
+
+def _describe_ignored_git_logins(view: StoreView, features: Collection[str]) -> list[str]:
+    if GIT_LOGINS in features:
+        return []
+    names = [stack.spec.name for stack in view.all(Stack) if stack.sealed_login]
+    return [f"user names in Git URLs ({summarize_names(names)})"] if names else []
 
 
 def _describe_ignored_env_files(view: StoreView, features: Collection[str]) -> list[str]:

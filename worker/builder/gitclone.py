@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
 from asyncio.subprocess import DEVNULL, PIPE
 from base64 import b64encode
@@ -11,16 +12,18 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 
 from common.errors import InvalidArgument, Unsupported
 from common.fs.gitsource import (
     GIT_MISSING,
+    GitLogin,
     GitSource,
     git_context_directory,
     git_fetch_commands,
     isolated_git_environment,
     ls_remote_command,
+    split_git_login,
     uses_ssh,
     verify_checkout_commit,
 )
@@ -41,10 +44,15 @@ _COMMAND_TIMEOUT = 600  # seconds
 _LIST_REFS_TIMEOUT = 60  # seconds for the server to list its refs
 _MAX_REDIRECTS = 10
 _SSH_AGENT_ID = "default"
+_DEFAULT_TOKEN_USER = "x-access-token"
 _HTTP_SCHEMES = ("http", "https")
 # Host keys are not verified because none are known here, so the network path to the repository must be trusted.
 _SSH_COMMAND = (
     "ssh -F /dev/null -o IdentityFile=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o BatchMode=yes"
+)
+# git exits with 128 for every error.
+_ACCESS_DENIED = re.compile(
+    r"could not read Username|Authentication failed|returned error: 40[13]|Permission denied \("
 )
 ANONYMOUS_CLIENT = StaticBuildClient()
 
@@ -59,8 +67,9 @@ class _Remote(NamedTuple):
 
 async def clone_git_source(source: GitSource, into: Path, client: BuildClient = ANONYMOUS_CLIENT) -> Path:
     """Clone into the empty directory `into` and return the source's subdirectory. Raises InvalidArgument, Unsupported."""
-    source, credentials = _split_credentials(source)
-    environment = isolated_git_environment() | await _auth_env(source, credentials, client)
+    login = split_git_login(source.url)
+    source = source._replace(url=login.url)
+    environment = isolated_git_environment() | await _auth_env(login, into, client)
     async with AsyncExitStack() as stack:
         if await client.has_ssh_agent(_SSH_AGENT_ID):
             await stack.enter_async_context(serve_ssh_agent(client, _SSH_AGENT_ID, into / "agent", (0, 0), 0o600))
@@ -214,41 +223,59 @@ async def _fetch_submodules(checkout: Path, environment: Mapping[str, str]) -> s
     return failure
 
 
-def _split_credentials(source: GitSource) -> tuple[GitSource, str]:
-    """Split name:password off the source's URL, because any local user can read git's arguments."""
-    url = urlsplit(source.url)
-    if url.scheme not in _HTTP_SCHEMES or url.username is None:
-        return source, ""
-    bare = url._replace(netloc=url.netloc.rpartition("@")[2]).geturl()
-    return source._replace(url=bare), f"{unquote(url.username)}:{unquote(url.password or '')}"
-
-
-async def _auth_env(source: GitSource, credentials: str, client: BuildClient) -> dict[str, str]:
+async def _auth_env(login: GitLogin, directory: Path, client: BuildClient) -> dict[str, str]:
     """Return the git environment that authenticates to the repository's host only.
-    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over `credentials`.
+
+    The build secrets GIT_AUTH_TOKEN and GIT_AUTH_HEADER take precedence over the URL's password.
     """
-    url = urlsplit(source.url)
+    url = urlsplit(login.url)
     if url.scheme not in _HTTP_SCHEMES:
         return {}
-    header = await _header_from_secrets(url.hostname or "", client) or (
-        credentials and _basic_auth(credentials.encode())
-    )
-    return git_auth_header_env(source.url, header) if header else {}
+    token_user = "" if login.password else login.name
+    if header := await _header_from_secrets(url.hostname or "", token_user, client):
+        return git_auth_header_env(login.url, header)
+    if not (login.name or login.password):
+        return {}
+
+    source = GitSource(login.url)
+    environment = git_auth_token_env(source, f"{login.name}:{login.password}".encode())
+    if login.password:
+        return environment
+
+    # The URL of a public repository can have a name too, which the server rejects without a password.
+    remote = await _list_refs(source, directory, isolated_git_environment() | environment)
+    if is_access_denied(remote.failure) and await is_public_repository(source, directory):
+        return {}
+    return environment
 
 
-def git_auth_token_env(source: GitSource, token: bytes) -> dict[str, str]:
-    """Return the git environment for a token. `token` may be "USER:TOKEN", since some hosts require a specific user."""
+def is_access_denied(failure: str) -> bool:
+    return _ACCESS_DENIED.search(failure) is not None
+
+
+async def is_public_repository(source: GitSource, directory: Path) -> bool:
+    remote = await _list_refs(source, directory, isolated_git_environment())
+    return not remote.failure
+
+
+def git_auth_token_env(source: GitSource, token: bytes, user: str = "") -> dict[str, str]:
+    """Return the git environment for a token. `token` may be "USER:TOKEN", which overrides the URL's `user`."""
     secret = token.strip()
-    return git_auth_header_env(source.url, _basic_auth(secret if b":" in secret else b"x-access-token:" + secret))
+    header = _basic_auth(secret) if b":" in secret else _token_auth(user, secret)
+    return git_auth_header_env(source.url, header)
 
 
-async def _header_from_secrets(host: str, client: BuildClient) -> str:
+async def _header_from_secrets(host: str, user: str, client: BuildClient) -> str:
     for name in (f"{{}}.{host}", "{}"):
         if token := await client.get_secret(name.format("GIT_AUTH_TOKEN")):
-            return _basic_auth(b"x-access-token:" + token.strip())
+            return _token_auth(user, token.strip())
         if header := await client.get_secret(name.format("GIT_AUTH_HEADER")):
             return header.decode("utf-8", "replace").strip()
     return ""
+
+
+def _token_auth(user: str, token: bytes) -> str:
+    return _basic_auth(f"{user or _DEFAULT_TOKEN_USER}:".encode() + token)
 
 
 def _basic_auth(credentials: bytes) -> str:

@@ -11,6 +11,7 @@ import click
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import stack_api_path
+from cli.build.git_login import hide_git_login
 from cli.compose.diagnostics import reporting_compose_errors
 from cli.compose.find import stack_name
 from cli.credentials import CredentialStore, RegistryAuth, encode_auth_header, registry_key_for_image
@@ -121,7 +122,7 @@ def follow(
         request |= {"Path": path, "ExplicitPath": True}
     headers = {"X-Registry-Config": encode_auth_header(_require_credentials(registries))} if registries else {}
 
-    name = stack_name(project, repository)
+    name = stack_name(project, hide_git_login(repository).url)
     if not project:
         name = _find_stack_name(session.client, name, request)
     announce_remote_target(session, "Stack", name)

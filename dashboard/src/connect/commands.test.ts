@@ -9,6 +9,11 @@ test("commands quote text and hold no values", () => {
   expect(variableCommands("shop", { KEY: "hush" })).toEqual(["shoal env set -p shop KEY < KEY.txt"]);
 });
 
+test("the user name of an HTTPS URL is not shown", () => {
+  const [command] = followCommands("shop", { URL: "https://hush@host/shop" });
+  expect(command).toContain("https://NAME@host/shop");
+});
+
 test("a new secret gets an unused name", () => {
   expect(chooseSecretName("shop", ["shop-git-token", "shop-git-token-2"])).toBe("shop-git-token-3");
 });

@@ -6,6 +6,9 @@ const MAX_PREFIX_LENGTH = 48; // a secret's name has at most 64 characters
 
 export const isSshUrl = (url: string): boolean => /^(ssh:\/\/|[^/:]+@[^/]+:)/.test(url.trim());
 
+/** The user name of an HTTPS URL can be a token. */
+const hideLogin = (url: string): string => url.replace(/^(https?:\/\/)[^/]*@/, "$1NAME@");
+
 export function chooseSecretName(stack: string, taken: readonly string[]): string {
   const first = `${stack.slice(0, MAX_PREFIX_LENGTH)}-git-token`;
   let name = first;
@@ -16,7 +19,7 @@ export function chooseSecretName(stack: string, taken: readonly string[]): strin
 export function followCommands(stack: string, { URL, Branch, Path, User, Secret }: FollowSettings): string[] {
   const flags = Object.entries({ "--branch": Branch, "--path": Path, "--user": User, "--secret": Secret });
   const words = flags.flatMap(([flag, value]) => (value ? [flag, value] : []));
-  const follow = shellCommand(["shoal", "stack", "follow", "-p", stack, ...words, URL]);
+  const follow = shellCommand(["shoal", "stack", "follow", "-p", stack, ...words, hideLogin(URL)]);
   if (!Secret) return [follow];
   return [shellCommand(["shoal", "secret", "create", Secret, isSshUrl(URL) ? "deploy-key" : "token.txt"]), follow];
 }

@@ -13,6 +13,7 @@ from common.auth.caller import DEPLOY, Caller
 from common.compose.names import check_stack_name
 from common.compose.variables import check_stored_variables
 from common.errors import InvalidArgument, errors_of_field
+from common.fs.gitsource import split_git_login
 from common.ids import random_object_id
 from common.model import SECOND, GitOpsSource, Stack, StackSpec
 from common.protocol.gitops_api import BuildEvent, DeployCommitRequest, PollRepositoryRequest
@@ -30,6 +31,7 @@ from manager.local_daemon import LocalDaemonClient
 from manager.stacks.gitops.commit_role import describe_commit_role
 from manager.stacks.gitops.followed_name import choose_followed_name, has_stack
 from manager.stacks.gitops.gitops import check_can_follow, create_poll_request, validate_gitops_settings
+from manager.stacks.gitops.logins import find_login
 from manager.stacks.gitops.settings_update import FollowUpdate, check_settings_unchanged
 from manager.stacks.revisions import find_stack
 
@@ -66,12 +68,14 @@ class FollowedNameApi(Endpoints):
             return await self._inspect(request)
 
         default = check_stack_name(request.match_info["name"])
-        source = validate_gitops_settings(await http.read_json(request, GitOpsSource))
+        requested = await http.read_json(request, GitOpsSource)
+        source = validate_gitops_settings(requested)
+        login = split_git_login(requested.url).name
         await self._context.store.barrier()
-        read_name = partial(self._read_project_name, default)
+        read_name = partial(self._read_project_name, default, login=login)
         async with http.interrupt_on_disconnect(request):
             if http.query_bool(request, "files"):
-                found = await self._read_files(default, source)
+                found = await self._read_files(default, source, login)
                 files: FollowedFilesJson = {"Files": found.files, "NewOverrideFile": found.new_override_file}
                 return http.json_response(files)
             name = await choose_followed_name(self._context.view, default, source, read_name)
@@ -95,7 +99,7 @@ class FollowedNameApi(Endpoints):
 
         source = body.settings.apply_to(None)
         default = check_stack_name(derive_project_name(source.url))
-        read_name = partial(self._read_project_name, default, inspection=body)
+        read_name = partial(self._read_project_name, default, login=body.settings.login, inspection=body)
         return await choose_followed_name(self._context.view, default, source, read_name)
 
     async def _describe_project(self, name: str, body: InspectionRequest) -> FollowedProjectJson:
@@ -108,7 +112,7 @@ class FollowedNameApi(Endpoints):
             source = replace(source, secret="")
         check_can_follow(view, name, source)
 
-        events = await self._read_checkout(name, source, finds_files=True, inspection=body)
+        events = await self._read_checkout(name, source, body.settings.login, finds_files=True, inspection=body)
         view = self._context.view
         return {
             "Name": name,
@@ -125,9 +129,13 @@ class FollowedNameApi(Endpoints):
         }
 
     async def _read_project_name(
-        self, default: str, source: GitOpsSource, inspection: InspectionRequest | None = None
+        self, default: str, source: GitOpsSource, login: str, inspection: InspectionRequest | None = None
     ) -> str:
-        events = await self._read_checkout(default, source, finds_files=False, inspection=inspection)
+        followers = (
+            stack for stack in self._context.view.all(Stack) if stack.follow and stack.follow.url == source.url
+        )
+        login = login or find_login(followers, source.url, self._context.vault)
+        events = await self._read_checkout(default, source, login, finds_files=False, inspection=inspection)
         for event in events:
             if event.project_name:
                 return event.project_name
@@ -136,16 +144,22 @@ class FollowedNameApi(Endpoints):
             f"cannot read the project's name: {cause}\nCorrect that, or name the stack with -p.", field="Path"
         )
 
-    async def _read_files(self, stack: str, source: GitOpsSource) -> BuildEvent:
+    async def _read_files(self, stack: str, source: GitOpsSource, login: str) -> BuildEvent:
         source = replace(source, timeout=min(source.timeout, FILE_LOOKUP_TIMEOUT))
-        events = await self._read_checkout(stack, source, finds_files=True)
+        events = await self._read_checkout(stack, source, login, finds_files=True)
         for event in events:
             if event.files:
                 return event
         raise InvalidArgument(_join_errors(events))
 
     async def _read_checkout(
-        self, name: str, source: GitOpsSource, *, finds_files: bool, inspection: InspectionRequest | None = None
+        self,
+        name: str,
+        source: GitOpsSource,
+        login: str,
+        *,
+        finds_files: bool,
+        inspection: InspectionRequest | None = None,
     ) -> list[BuildEvent]:
         view = self._context.view
         known_hosts = "".join(each.known_hosts for each in view.find(Stack, "name", name))
@@ -158,8 +172,9 @@ class FollowedNameApi(Endpoints):
             stack = Stack(id="", spec=StackSpec(name=name), follow=source, known_hosts=known_hosts)
             repository = create_poll_request(view, stack, self._context.vault)
 
+        login = login or find_login(view.find(Stack, "name", name), source.url, self._context.vault)
         request = DeployCommitRequest(
-            repository=repository,
+            repository=replace(repository, login=login),
             attempt=random_object_id(),
             caller=Caller(name, DEPLOY, (name,) if finds_files else ()),  # only the files depend on the stack
             finds_name=True,

@@ -15,6 +15,7 @@ from common.auth import caller
 from common.compose.import_choice import IMPORT_PROJECT
 from common.compose.names import check_stack_name
 from common.errors import NotFound, Unavailable
+from common.fs.gitsource import split_git_login
 from common.ids import random_object_id
 from common.model import Deployment, GitOpsSource, Node, Revision, Service, ServiceSpec, Stack
 from common.model.variables import VariablesUpdate
@@ -286,14 +287,14 @@ class StacksApi(Endpoints):
 
     async def enable_gitops(self, request: web.Request) -> web.Response:
         """Enable GitOps sync: the leader deploys the stack from the repository."""
-        name, source = (
-            check_stack_name(request.match_info["name"]),
-            validate_gitops_settings(await http.read_json(request, GitOpsSource)),
-        )
+        name = check_stack_name(request.match_info["name"])
+        requested = await http.read_json(request, GitOpsSource)
+        source = validate_gitops_settings(requested)
+        login = split_git_login(requested.url).name
         credentials = request.headers.get("X-Registry-Config", "")
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            return enable_gitops_sync(view, name, source, self._context.vault, credentials), None
+            return enable_gitops_sync(view, name, source, self._context.vault, credentials, login=login), None
 
         return await self._commit_and_respond(build)
 
@@ -306,7 +307,7 @@ class StacksApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             check_settings_unchanged(view, name, update.expected)
             source = update.settings.apply_to(update.expected)
-            changes = enable_gitops_sync(view, name, source, self._context.vault)
+            changes = enable_gitops_sync(view, name, source, self._context.vault, login=update.settings.login)
             return () if is_dry_run else changes, None
 
         return await self._commit_and_respond(build)

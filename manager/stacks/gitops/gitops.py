@@ -31,6 +31,7 @@ from common.revision_notes import COMMIT_NOTE_PREFIX
 from common.text.commits import format_commit
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
 from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
+from manager.stacks.gitops.logins import seal_login, unseal_login
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.revisions import find_stack
@@ -68,11 +69,13 @@ def enable_gitops_sync(
     vault: Vault,
     credentials: str = "",
     ids: Callable[[], str] = random_object_id,
+    *,
+    login: str = "",
 ) -> list[Change]:
     """Enable GitOps sync and reset its state. `credentials` holds registry credentials for the images. Raises Conflict, NotFound.
 
     A stack that already follows keeps its branch, user and credentials unless the request has others, because 0.3.0 sends empty ones.
-    It also keeps the SSH host keys, each of which is recorded with its host.
+    It also keeps the SSH host keys, each of which is recorded with its host. `login` is the user name that the URL had.
     """
     stack = find_stack(view, name) or Stack(id=ids(), spec=StackSpec(name=name))
     previous = stack.follow or GitOpsSource()
@@ -81,6 +84,7 @@ def enable_gitops_sync(
 
     stack = cancel_build(stack, "the repository settings changed", view.now)
     stack = replace(stack, sync_requests=stack.sync_requests + 1)
+    stack = replace(stack, sealed_login=seal_login(view, stack, source.url, login, vault))
     if stack.follow is None:
         stack = replace(stack, is_new_follow=True)
     sealed = pull_credentials.seal_stack_credentials(vault, stack.id, credentials)
@@ -115,7 +119,7 @@ def _check_not_preview(view: StoreView, name: str) -> None:
 def disable_gitops_sync(view: StoreView, name: str) -> list[Change]:
     """Disable GitOps sync, and delete the stack record if it has no revisions. Raises NotFound."""
     stack = cancel_build(require_followed_stack(view, name), "the stack stopped following the repository", view.now)
-    unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"")
+    unsynced = replace(stack, follow=None, commit="", sync_error="", known_hosts="", credentials=b"", sealed_login=b"")
     return [PutObject(unsynced) if stack.revisions else DeleteObject(stack)]
 
 
@@ -216,7 +220,10 @@ def with_following_note(view: StoreView, planned: PlannedDeploy, action: str, re
 def create_poll_request(view: StoreView, stack: Stack, vault: Vault) -> PollRepositoryRequest:
     assert stack.follow is not None
     key = vault.unseal_secret(git_repository_secret(view, stack.follow)).spec.data if stack.follow.secret else b""
-    return PollRepositoryRequest(stack=stack.spec.name, follow=stack.follow, key=key, known_hosts=stack.known_hosts)
+    login = unseal_login(stack, stack.follow.url, vault)
+    return PollRepositoryRequest(
+        stack=stack.spec.name, follow=stack.follow, key=key, login=login, known_hosts=stack.known_hosts
+    )
 
 
 def create_deploy_request(view: StoreView, stack: Stack, attempt: str, vault: Vault) -> DeployCommitRequest:

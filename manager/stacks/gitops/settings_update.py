@@ -8,6 +8,7 @@ import msgspec
 
 from common.errors import Conflict, errors_of_field
 from common.follow_settings import merge_follow_settings
+from common.fs.gitsource import split_git_login
 from common.model import GitOpsSource
 from common.model.base import Spec
 from manager.stacks.gitops.gitops import validate_gitops_settings
@@ -23,6 +24,10 @@ class FollowChanges(Spec, frozen=True, kw_only=True):
     path: str = ""
     secret: str = ""
     user: str = ""
+
+    @property
+    def login(self) -> str:
+        return split_git_login(self.url).name
 
     def apply_to(self, previous: GitOpsSource | None) -> GitOpsSource:
         """Return the complete settings. Raises InvalidArgument."""

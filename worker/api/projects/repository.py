@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from common.errors import InvalidArgument
 from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
@@ -19,16 +20,13 @@ from common.text.commits import MAX_AUTHOR_LENGTH, MAX_SUBJECT_LENGTH
 from worker.builder.gitclone import (
     fetch_git_repository,
     git_auth_token_env,
+    is_access_denied,
+    is_public_repository,
     read_head_commit,
     resolve_remote_commit,
     update_git_checkout,
 )
 from worker.images.layout import remove_tree_for_reuse
-
-# git exits with 128 for every error.
-_ACCESS_DENIED = re.compile(
-    r"could not read Username|Authentication failed|returned error: 40[13]|Permission denied \("
-)
 
 
 class Checkout(NamedTuple):
@@ -39,8 +37,9 @@ class Checkout(NamedTuple):
 
 async def poll_repository(request: PollRepositoryRequest, directory: Path) -> PollRepositoryResponse:
     source = _branch_source(request.follow)
+    request = await _without_unneeded_login(request, directory)
     hosts = _write_known_hosts(request, directory)
-    with _explaining_denied_access(request), _git_environment(source, request.key, hosts) as environment:
+    with _explaining_denied_access(request), _git_environment(source, request, hosts) as environment:
         commit = await resolve_remote_commit(source, directory, environment)
     return PollRepositoryResponse(commit=commit, known_hosts=hosts.read_text())
 
@@ -49,9 +48,10 @@ async def check_out_repository(request: PollRepositoryRequest, directory: Path) 
     """Check out the latest commit in `directory`, which is empty or holds the result of an earlier call."""
     checkout = directory / "checkout"
     source = _branch_source(request.follow)
+    request = await _without_unneeded_login(request, directory)
     with (
         _explaining_denied_access(request),
-        _git_environment(source, request.key, _write_known_hosts(request, directory)) as environment,
+        _git_environment(source, request, _write_known_hosts(request, directory)) as environment,
     ):
         if checkout.exists() and not await update_git_checkout(source, checkout, environment):
             await remove_tree_for_reuse(checkout)
@@ -70,6 +70,13 @@ def _branch_source(follow: GitOpsSource) -> GitSource:
     return GitSource(follow.url, f"refs/heads/{follow.branch}" if follow.branch else "", submodules=False)
 
 
+async def _without_unneeded_login(request: PollRepositoryRequest, directory: Path) -> PollRepositoryRequest:
+    """The URL of a public repository can have a user name too, which the server would reject without a password."""
+    if request.login and not request.key and await is_public_repository(_branch_source(request.follow), directory):
+        return replace(request, login="")
+    return request
+
+
 def _write_known_hosts(request: PollRepositoryRequest, directory: Path) -> Path:
     hosts = directory / "hosts"
     hosts.write_text(request.known_hosts)
@@ -81,7 +88,7 @@ def _explaining_denied_access(request: PollRepositoryRequest) -> Iterator[None]:
     try:
         yield
     except InvalidArgument as error:
-        if not _ACCESS_DENIED.search(error.message):
+        if not is_access_denied(error.message):
             raise
         url = request.follow.url
         if secret := request.follow.secret:
@@ -101,10 +108,12 @@ def _explaining_denied_access(request: PollRepositoryRequest) -> Iterator[None]:
 
 
 @contextmanager
-def _git_environment(source: GitSource, key: bytes, hosts: Path) -> Iterator[Mapping[str, str]]:
+def _git_environment(source: GitSource, request: PollRepositoryRequest, hosts: Path) -> Iterator[Mapping[str, str]]:
     """Yield the environment in which git can authenticate to the source. An SSH key is kept in a memfd, never on disk."""
+    key = request.key
     if not uses_ssh(source):
-        yield isolated_git_environment() | (git_auth_token_env(source, key) if key else {})
+        has_credentials = key or request.login
+        yield isolated_git_environment() | (git_auth_token_env(source, key, request.login) if has_credentials else {})
         return
     if not key:
         raise InvalidArgument(

@@ -357,7 +357,6 @@ async def test_disabling_sync_removes_empty_stack_and_keeps_deployed_services(
         ({"URL": "file:///srv/shop"}, "invalid git URL"),
         ({"URL": "--upload-pack=x"}, "invalid git URL"),
         ({"URL": "https://me:hush@git.example/shop"}, "must not contain credentials"),
-        ({"URL": "https://hush@git.example/shop"}, "must not contain credentials"),
         ({"URL": "ssh://me:hush@git.example/shop"}, "must not contain credentials"),
         ({"Branch": "a:b"}, "invalid branch 'a:b'"),
         ({"Path": ""}, "invalid path ''"),
@@ -592,3 +591,40 @@ async def test_stated_role_is_that_of_the_builds(
         await leader.poll(60)
         assert (await manager.get(PATH))["CommitRole"]["Role"] == repository.builds[-1].caller.role == role
         await manager.call("POST", f"{PATH}/variables", {"Set": {"MODE": role}}, forwarded_headers(ALICE))
+
+
+async def test_user_name_of_the_url_is_stored_encrypted(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager, URL=URL.replace("://", "://t0ken%40x@"))
+    await leader.poll()
+    assert [(each.follow.url, each.login) for each in repository.requests] == [(URL, "t0ken@x")]
+    assert repository.builds[0].repository.login == "t0ken@x"
+    assert "t0ken" not in repr((leader.stack, await manager.call("GET", PATH)))
+
+
+@pytest.mark.parametrize(
+    ("url", "expected"),
+    [
+        (URL, "anna"),
+        ("https://git.example/other.git", "anna"),
+        ("https://bob@git.example/shop.git", "bob"),
+        ("https://other.example/shop.git", ""),
+        ("http://git.example/shop.git", ""),
+    ],
+)
+async def test_user_name_is_kept_only_for_its_server(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository, url: str, expected: str
+) -> None:
+    await enable_sync(manager, URL="https://anna@git.example/shop.git")
+    update = {"Settings": {"URL": url}, "Expected": {"URL": URL}}
+    status, _ = await manager.call("POST", f"{PATH}/follow/settings", update)
+    await leader.poll()
+    assert (status, repository.requests[-1].login) == (204, expected)
+
+
+async def test_stopping_forgets_the_user_name(manager: Api, leader: GitOpsHarness) -> None:
+    await enable_sync(manager, URL="https://anna@git.example/shop.git")
+    await leader.poll()
+    await manager.call("DELETE", f"{PATH}/follow")
+    assert leader.stack.sealed_login == b""
