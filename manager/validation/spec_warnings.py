@@ -7,7 +7,9 @@ from collections.abc import Collection, Iterator
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.model import Node, NodeDescription, Service, ServiceSpec
+from common.model.slot_pin import PATH_MISSING
 from common.one_off import ONE_OFF_LABEL
+from common.specs.bind_mounts import normalize_host_path
 from common.specs.devices import NVIDIA_RUNTIME, is_nvidia_gpu
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
@@ -33,6 +35,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from _docker_socket_warnings(view, spec)
     yield from _docker_volume_warnings(view, spec)
     yield from _runtime_warnings(view, spec)
+    yield from _privileged_device_warnings(view, spec)
 
 
 def _docker_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
@@ -115,3 +118,14 @@ def _may_have_runtime(node: NodeDescription, name: str) -> bool:
     if node.runtimes is None or name in node.runtimes:
         return True
     return name == NVIDIA_RUNTIME and any(map(is_nvidia_gpu, node.devices or ()))
+
+
+def _privileged_device_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
+    """Nodes report a device only once a service uses it, so a first deploy gets no warning."""
+    container = spec.task_template.container_spec
+    if container is None or not container.privileged:
+        return
+    for device in container.devices:
+        path = normalize_host_path(device.path_on_host)
+        if {node.description.host_paths.get(path) for node in view.all(Node)} == {PATH_MISSING}:
+            yield f"WARNING: no node has the device {path!r}, so the service starts without it"

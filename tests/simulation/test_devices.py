@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from common.model import ContainerSpec, Node, ServiceMode, ServiceSpec
+from common.model.container import DeviceMapping
 from common.model.service import Global, Replicated, Reservation, ResourceRequirements, TaskDeviceRequest
 from common.model.shared import DiscreteGenericResource, GenericResource
+from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
 from common.specs.node_resources import parse_node_resources
 from manager.store.base import PutObject
 from manager.validation.spec_warnings import spec_warnings
@@ -175,3 +177,14 @@ def test_runtime_that_no_node_has_is_a_warning(cluster, runtime, plain_runtimes,
     set_runtimes(cluster, plain=plain_runtimes)
     warnings = spec_warnings(cluster.view, spec_with_runtime(runtime))
     assert any(f"no node has the runtime '{runtime}'" in text for text in warnings) == warns
+
+
+@pytest.mark.parametrize(("state", "warns"), [(PATH_MISSING, True), (PATH_NON_EMPTY, False)])
+def test_privileged_service_is_warned_about_a_device_that_no_node_has(cluster, state, warns) -> None:
+    for node in [*cluster.view.all(Node)]:
+        reports = {"/dev/stick": state if node.id == "one" else PATH_MISSING}
+        cluster.commit(PutObject(replace(node, description=replace(node.description, host_paths=reports))))
+    device = DeviceMapping(path_on_host="/dev/stick", path_in_container="/dev/zigbee")
+    task = replace(template(), container_spec=ContainerSpec(image="hub", privileged=True, devices=[device]))
+    warnings = spec_warnings(cluster.view, ServiceSpec(name="hub", task_template=task))
+    assert any("no node has the device '/dev/stick'" in text for text in warnings) == warns
