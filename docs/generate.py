@@ -104,7 +104,7 @@ clients can also look up the [permissions by endpoint](../internals/endpoints.md
 
 An empty cell means no access. A deploy user's own stacks are those that an admin has assigned with `--stack`, and the objects of
 other stacks appear not to exist. A deploy user creates and removes containers only through services, and can delete the stack's
-volumes with `shoal down -v`.
+volumes with `shoal down -v`. A service that [shares a namespace](users.md#sidecars) with a privileged one counts as privileged too.
 
 | object | `deploy`: own stacks | `deploy`: other stacks | `view` | `metrics` |
 |---|---|---|---|---|

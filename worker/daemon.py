@@ -510,7 +510,14 @@ class WorkerDaemon:
         reporter = self._session.shutdown_reporter
         offer = partial(offer_promises_for_reboot, self._lease_server, self._promise_releaser, self._peers)
         return HostShutdown(
-            self._containers, self._quiescer, self._replicator, reporter, drain_task, self._node_health, offer
+            self._containers,
+            self._quiescer,
+            self._replicator,
+            reporter,
+            drain_task,
+            self._node_health,
+            offer,
+            self._host.stop_for_shutdown,
         )
 
     def _peer_routes(self, serve_tunnel: Handler) -> list[PeerRoute]:

@@ -1,6 +1,6 @@
 """Translates the keys with which a service of a compose project shares parts of another container.
 
-Only a development node accepts the result (common/specs/single_node.py). `stack deploy` rejects or ignores these keys.
+Some of them need a development node (common/specs/single_node.py). `stack deploy` rejects or ignores these keys.
 """
 
 from __future__ import annotations

@@ -77,6 +77,7 @@ STRICT_STACKS = (
     "strict stacks"  # an older manager would drop `StackVariables.is_strict` and `StackBuild.confirmed_commit`
 )
 GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
+SIDECARS = "sidecar groups"  # an older manager would separate them, and an older node would not order their stops
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -119,4 +120,5 @@ SUPPORTED_FEATURES = [
     DEPLOY_ANNOUNCEMENTS,
     PREVIEWS,
     STRICT_STACKS,
+    SIDECARS,
 ]

@@ -35,6 +35,7 @@ class Rule(Enum):
     HOSTNAME = auto()
     IMAGE = auto()
     CONTAINER_NAME = auto()
+    NAMESPACE_OWNER = auto()  # allows `service:NAME` in an admin-only field, for one of the user's services
     MOUNT = auto()
     NETWORK_ALIASES = auto()
     LOG_DRIVER = auto()

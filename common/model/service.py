@@ -131,8 +131,8 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     - `on_change`: a signal to send instead of replacing tasks when only the data of their secrets and configs changes.
     - `on_unhealthy`: replace, continue, or "" for the service's default (common/compose/unhealthy.py).
     - `local_networks`: networks of the node to join, by name. Only a development node accepts them.
-    - `network_mode`, `ipc_mode`, `pid_mode`: there, `service:NAME` or `container:NAME` joins that namespace. NAME is the full name.
-    - `volumes_from`: likewise, optionally followed by `:ro` or `:rw`.
+    - `network_mode`, `ipc_mode`, `pid_mode`: `service:NAME` joins that namespace, and there also `container:NAME`. NAME is the full name.
+    - `volumes_from`: there, either form, optionally followed by `:ro` or `:rw`.
     """
 
     image: Annotated[str, Policy(rule=Rule.IMAGE, effect=Effect.RUNS_CODE)] = ""
@@ -169,8 +169,10 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     # options that `privileges` cannot express
     security_opt: Annotated[list[str], Policy(setter=Setter.ADMIN, allowed=_NO_NEW_PRIVILEGES)] = []
     shm_size: Plain[int] = 0
-    ipc_mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("private", "shareable", "none"))] = ""
-    pid_mode: AdminOnly[str] = field(default="", name="PidMode")
+    ipc_mode: Annotated[
+        str, Policy(setter=Setter.ADMIN, rule=Rule.NAMESPACE_OWNER, allowed=("private", "shareable", "none"))
+    ] = ""
+    pid_mode: Annotated[str, Policy(setter=Setter.ADMIN, rule=Rule.NAMESPACE_OWNER)] = field(default="", name="PidMode")
     userns_mode: AdminOnly[str] = ""
     uts_mode: AdminOnly[str] = field(default="", name="UTSMode")
     cgroupns_mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("private",))] = ""
@@ -199,7 +201,7 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     on_change: Plain[str] = ""
     on_unhealthy: Plain[str] = ""
     local_networks: AdminOnly[list[NetworkAttachmentConfig]] = []
-    network_mode: AdminOnly[str] = ""
+    network_mode: Annotated[str, Policy(setter=Setter.ADMIN, rule=Rule.NAMESPACE_OWNER)] = ""
     volumes_from: AdminOnly[list[str]] = []
 
 

@@ -31,6 +31,7 @@ class StopReason(StrEnum):
     REBALANCED = "rebalanced"
     REBALANCE_ABORTED = "rebalance_aborted"
     SOCKET_GROUP_MOVED = "socket_group_moved"
+    SIDECAR_GROUP_MOVED = "sidecar_group_moved"
     VOLUME_MOVE = "volume_move"
     VOLUME_FAILOVER = "volume_failover"
     JOB_RUN_ENDED = "job_run_ended"
@@ -85,6 +86,7 @@ _DESCRIPTIONS: dict[str, str] = {
     StopReason.REBALANCED: "rebalancing moved it to another node",
     StopReason.REBALANCE_ABORTED: "rebalancing gave up on this replacement",
     StopReason.SOCKET_GROUP_MOVED: "the stack runs on the node whose Docker socket it mounts",
+    StopReason.SIDECAR_GROUP_MOVED: "the services with which it shares a namespace run on another node",
     StopReason.VOLUME_MOVE: "its volume moved to another node",
     StopReason.VOLUME_FAILOVER: "a volume failed over",
     StopReason.JOB_RUN_ENDED: "its run was replaced or had ended",

@@ -12,7 +12,6 @@ SERVICE_PREFIX = "service:"
 CONTAINER_PREFIX = "container:"
 # The fields of a ContainerSpec or HostConfig that can name the owner of a namespace, by compose key.
 NAMESPACE_FIELDS = {"network_mode": "network_mode", "ipc": "ipc_mode", "pid": "pid_mode"}
-_NETWORK_ALTERNATIVE = "remove the key if the service's traffic need not go through that container"
 
 
 class SingleNodeSetting(NamedTuple):
@@ -51,9 +50,8 @@ def list_single_node_settings(spec: ServiceSpec) -> Iterator[SingleNodeSetting]:
     for network in container.local_networks:
         yield SingleNodeSetting("networks", network.target, "create the network with the overlay driver")
     for key, field in NAMESPACE_FIELDS.items():
-        if is_shared_mode(mode := getattr(container, field)):
-            yield SingleNodeSetting(
-                key, mode, _NETWORK_ALTERNATIVE if key == "network_mode" else "use host or remove the key"
-            )
+        mode = getattr(container, field)
+        if mode.startswith(CONTAINER_PREFIX):
+            yield SingleNodeSetting(key, mode, "use service:NAME for a service of the same project")
     for entry in container.volumes_from:
         yield SingleNodeSetting("volumes_from", entry, "list the volumes in both services")

@@ -34,6 +34,7 @@ from manager.loops.tasks.node_waits import NodeWaitLoop
 from manager.loops.tasks.orphans import OrphanedTaskLoop
 from manager.loops.tasks.reaper import TaskReaper
 from manager.loops.tasks.scheduler import Scheduler
+from manager.loops.tasks.sidecar_groups import SidecarGroupLoop
 from manager.loops.tasks.slot_hostnames import SlotHostnameLoop
 from manager.loops.tasks.socket_groups import SocketGroupLoop
 from manager.loops.traefik_middlewares import TraefikMiddlewareLoop
@@ -86,6 +87,7 @@ def create_control_loops(
         TaskRebalancer(usage, ids),
         SocketGroupLoop(usage),
         Scheduler(usage),
+        SidecarGroupLoop(usage),
         OrphanedTaskLoop(),
         TaskReaper(),
         OneOffGarbageCollector(),

@@ -183,6 +183,7 @@ class StoreView(Protocol):
         * Service: "former" (the IDs in `former_services`).
         * Service: "loopback" (its stack, if it publishes a port on a loopback address), "docker_socket" (its stack, if it
           mounts Docker's socket).
+        * Service: "namespace_owner" (the lowercase names of its sidecar owners), "sidecar_stack" (its stack, if it has any).
         * Service and SlotPin: "host_path" (see manager/store/host_path_keys.py).
         """
 

@@ -15,6 +15,7 @@ import msgspec
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
 from common.compose.service_names import cluster_service_name, compose_service_key
+from common.compose.sidecars import list_group_owner_names
 from common.model import (
     Config,
     Network,
@@ -237,6 +238,14 @@ def _loopback_keys(service: Service) -> Iterable[str]:
     return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if is_loopback else ()
 
 
+def _namespace_owner_keys(service: Service) -> Iterable[str]:
+    return dict.fromkeys(name.lower() for name in list_group_owner_names(service.spec))
+
+
+def _sidecar_stack_keys(service: Service) -> Iterable[str]:
+    return _optional_key(service.spec.labels.get(STACK_LABEL, "")) if list_group_owner_names(service.spec) else ()
+
+
 def _docker_socket_keys(service: Service) -> Iterable[str]:
     """Return the service's stack if it mounts Docker's socket."""
     container = service.spec.task_template.container_spec
@@ -355,6 +364,8 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "host_item": _index_on("spec")(service_host_item_keys),
         "read_only_path": _index_on("spec")(service_read_only_path_keys),
         "loopback": _index_on("spec")(_loopback_keys),
+        "namespace_owner": _index_on("spec")(_namespace_owner_keys),
+        "sidecar_stack": _index_on("spec")(_sidecar_stack_keys),
         "docker_socket": _index_on("spec")(_docker_socket_keys),
         "failing_requests": _index_on("request_failures")(
             lambda service: ("true",) if service.request_failures else ()

@@ -67,6 +67,7 @@ from manager.validation.references import (
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.shared_middlewares import record_middleware_roles, stack_of
+from manager.validation.sidecars import check_sidecar_group
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.stack_aliases import hide_aliases_on_shared_networks
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
@@ -140,7 +141,8 @@ def _admit_spec(
             spec = replace(spec, confined=old.confined)
         authorize_spec(view, current, spec, identity)
 
-    # 6. Keep tasks with their data. This comes last, because its errors name the nodes of whatever the spec mounts.
+    # 6. Keep tasks with their group and their data. This comes last, because the errors name other services and nodes.
+    check_sidecar_group(view, spec, old, identity)
     check_data_placement(view, spec, current)
     return spec
 

@@ -150,5 +150,7 @@ def confinement_violation(view: StoreView, spec: ServiceSpec, template: TaskSpec
         return ""
     if find_group_of_stack(view, spec.labels.get(STACK_LABEL, "")):
         return ""  # an admin cannot give a preview more than its users can
-    violations = ConfinementPolicy(view, identity).struct_violations(template)
-    return next((violation.reason for violation in violations), "")
+    policy = ConfinementPolicy(view, identity)
+    for violation in policy.struct_violations(template):
+        return violation.reason
+    return next(policy.group_violations(Service(id="", spec=spec), template), "")

@@ -6,12 +6,14 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
+from itertools import chain
 from typing import Any, NamedTuple, assert_never
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, Caller
+from common.compose.names import STACK_LABEL
 from common.errors import Forbidden, InvalidArgument
 from common.host.capabilities import DEFAULT_CAPABILITIES
 from common.model import (
@@ -29,11 +31,12 @@ from common.model import (
     Volume,
 )
 from common.model.kinds import kind_noun
-from common.model.policy import DeclaredField, Rule, Setter, declared_fields
+from common.model.policy import DeclaredField, Policy, Rule, Setter, declared_fields
 from common.model.service import NetworkAttachmentConfig
 from common.model.shared import Driver, Mount
 from common.net.registry_address import LOOPBACK_REGISTRY
 from common.specs.project_mounts import mounted_image
+from common.specs.single_node import referenced_service
 from common.specs.volume_labels import parse_placement_spec
 from common.text.image_reference import parse_reference
 from common.web.service_routes import explicit_web_routes
@@ -44,6 +47,7 @@ from manager.state.scoped_view import (
     describe_shared_alternative,
     is_shared_across_stacks,
 )
+from manager.state.tasks.sidecars import list_connected_services, with_template
 from manager.state.tasks.specs import is_same_task_template, task_template_at_version
 from manager.store.base import StoredObject, StoreView
 from manager.store.indices import object_name
@@ -104,6 +108,8 @@ class ConfinementPolicy:
                 continue
             changed = _added_items(old, new) if isinstance(new, list) else new
             yield from (violation.reason for violation in self._field_violations(field, changed))
+            if isinstance(new, TaskSpec):
+                yield from self.group_violations(after, new)
             # A new template affects only its own tasks and was fully checked above. Other settings also affect running tasks.
             if before and not isinstance(new, TaskSpec) and _effects(field, new) not in ([], _effects(field, old)):
                 for reason in self._template_violations(self._active_templates(before, after), after):
@@ -126,9 +132,21 @@ class ConfinementPolicy:
 
     def _template_violations(self, templates: Iterable[TaskSpec], service: Service) -> Iterator[str]:
         for template in templates:
-            for _, _, reason in self.struct_violations(template):
+            reasons = (violation.reason for violation in self.struct_violations(template))
+            for reason in chain(reasons, self.group_violations(service, template)):
                 is_current = template is service.spec.task_template
                 yield reason if is_current else f"still has an earlier version that {reason}"
+
+    def group_violations(self, service: Service, template: TaskSpec) -> Iterator[str]:
+        """Describe the forbidden settings of the services that share namespaces with `template`, whose code could use them."""
+        for member in list_connected_services(self._view, with_template(service, template)):
+            name = member.spec.name
+            if member.spec.labels.get(STACK_LABEL) != service.spec.labels.get(STACK_LABEL):
+                yield f"is not allowed to share namespaces with {name}, which is not in its stack"
+                continue
+            for other in self._active_templates(member, member):
+                for violation in self.struct_violations(other):
+                    yield f"is not allowed to share namespaces with {name}, because the role {violation.reason}"
 
     def _can_read_labels(self, template: TaskSpec) -> bool:
         """Return whether a Go template in the container's settings, secrets or configs might expand to a service label."""
@@ -148,7 +166,7 @@ class ConfinementPolicy:
     def _field_violations(self, field: DeclaredField, value: Any) -> Iterator[Violation]:
         policy = field.policy
         for item in () if value == field.default else _items(value):
-            if policy.setter is Setter.ADMIN and item not in policy.allowed:
+            if policy.setter is Setter.ADMIN and not _is_allowed_anyway(policy, item):
                 shows_value = isinstance(item, str) and not isinstance(value, dict) and not policy.mask
                 reason = f"is not allowed to set {field.noun}" + (f" {item}" if shows_value else "")
                 yield Violation(field.name, item, reason)
@@ -168,6 +186,9 @@ class ConfinementPolicy:
                 yield from self._image_violations(value)
             case Rule.CONTAINER_NAME:
                 yield from self._name_violations("the container name", value)
+            case Rule.NAMESPACE_OWNER:
+                if owner := referenced_service(value):
+                    yield from self._name_violations("the namespaces of service", owner)
             case Rule.MOUNT:
                 yield from self._mount_violations(value)
             case Rule.NETWORK_ALIASES:
@@ -272,6 +293,10 @@ def describe_role(identity: Caller) -> str:
 
 def with_label_routes(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, web=[*explicit_web_routes(spec)])
+
+
+def _is_allowed_anyway(policy: Policy, value: Any) -> bool:
+    return value in policy.allowed or (policy.rule is Rule.NAMESPACE_OWNER and bool(referenced_service(value)))
 
 
 def _items(value: Any) -> Iterable[Any]:

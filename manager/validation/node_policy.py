@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import labels_for_node, runtime_policy
+from common.compose.sidecars import list_owner_names
 from common.errors import InvalidArgument
 from common.model import Node, ServiceSpec
 from common.specs.single_node import list_single_node_settings
@@ -31,6 +32,12 @@ def check_single_node_settings(spec: ServiceSpec) -> None:
         )
 
     template = spec.task_template
+    if (owners := list_owner_names(template)) and not runtime_policy(spec.labels).is_deployed_with_project:
+        raise InvalidArgument(
+            f"service:{owners[0]} is not supported because containers may run on different nodes: "
+            "only the services of `shoal up` can share a namespace"
+        )
+
     container = template.container_spec
     if container and container.network_mode and (template.networks or container.local_networks or is_exposed(spec)):
         raise InvalidArgument(

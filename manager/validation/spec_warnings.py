@@ -20,6 +20,7 @@ from manager.state.volumes.slot_pins import has_pinned_ports
 from manager.state.volumes.volumes import describe_nodes, shared_volume_warnings
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import ignored_setting_warnings
+from manager.validation.sidecars import sidecar_warnings
 from manager.validation.traefik import traefik_label_warnings
 
 
@@ -36,6 +37,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from _docker_volume_warnings(view, spec)
     yield from _runtime_warnings(view, spec)
     yield from _privileged_device_warnings(view, spec)
+    yield from sidecar_warnings(view, spec)
 
 
 def _docker_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:

@@ -31,6 +31,7 @@ from common.model.feature_gates import (
     MAINTENANCE,
     OPERATIONS,
     PREVIEWS,
+    SIDECARS,
     STACK_BUILDS,
     STACK_VARIABLES,
     STRICT_STACKS,
@@ -137,7 +138,13 @@ def describe_ignored_settings(view: StoreView, features: Collection[str]) -> str
     parts += _describe_ignored_env_files(view, features)
     parts += _describe_ignored_references(view, features)
     parts += _describe_ignored_strict_stacks(view, features)
+    parts += _describe_ignored_sidecars(view, features)
     return " and ".join(parts)
+
+
+def _describe_ignored_sidecars(view: StoreView, features: Collection[str]) -> list[str]:
+    names = [] if SIDECARS in features else sorted(view.sizes(Service, "sidecar_stack"))
+    return [f"shared namespaces ({summarize_names(names)})"] if names else []
 
 
 def _describe_ignored_strict_stacks(view: StoreView, features: Collection[str]) -> list[str]:

@@ -256,6 +256,7 @@ async def test_shutdown_stops_a_writer_without_waiting_for_the_managers(
         drain_task=AsyncMock(),
         health=AsyncMock(report_shutdown=Mock()),
         offer_promises=AsyncMock(),
+        stop_containers=stop_for_shutdown,
     )
     await shutdown.run_if_host_is_stopping(Mock(), Mock())
 

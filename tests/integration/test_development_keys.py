@@ -108,8 +108,7 @@ def test_services_follow_the_namespaces_of_their_owner(shoald: Daemon, laptop: L
     until(lambda: shoald.call_api("/services/shop_db").get("Stopped"), "docker stop has stopped the service")
     laptop.run("shop", "start", "db")
     wait_for_new_owner()
-    with pytest.raises(Conflict, match="shop: ipc has ipc: service:shop_db; net has network_mode"):
-        check_no_dev(shoald)
+    check_no_dev(shoald)
 
 
 def test_service_uses_the_volumes_of_another_without_owning_them(laptop: Laptop) -> None:

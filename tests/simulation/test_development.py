@@ -362,9 +362,9 @@ def test_external_network_of_the_node_is_accepted_only_in_development() -> None:
 
 @pytest.mark.parametrize("key", ["network_mode", "ipc", "pid"])
 def test_other_nodes_reject_a_shared_namespace(key: str) -> None:
-    project = {"db": service(), "web": service(**{key: "service:db"})}
+    project = {"web": service(**{key: "container:db"})}
     assert Laptop().up("app", project).changed
-    with pytest.raises(DeployRejected, match=f"{key}: service:app_db is not supported because containers may run"):
+    with pytest.raises(DeployRejected, match=f"{key}: container:db is not supported because containers may run"):
         Laptop(dev=False).up("app", project)
 
 

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
 
 import msgspec
 
@@ -28,7 +27,12 @@ from worker.agent.containers.hooks import POST_START_EVENT, LifecycleHooks
 from worker.agent.containers.manual_stop import ManualStopHandler, TaskDrainer
 from worker.agent.containers.naming import claim_container_name
 from worker.agent.containers.one_off import kill_if_abandoned, wait_for_claim
-from worker.agent.containers.shared_namespaces import SharedNamespaces, find_owner_services
+from worker.agent.containers.shared_namespaces import (
+    SharedNamespaces,
+    find_owner_services,
+    list_sharers,
+    order_sharers_first,
+)
 from worker.agent.containers.start_check import check_container_can_start, waits_for_running_task
 from worker.agent.containers.templates import build_template_context, task_name
 from worker.agent.images.accepted_images import AcceptedImageReporter
@@ -60,6 +64,7 @@ from worker.runtime.process import has_busy_thread
 from worker.storage.fencing.lease import VolumeLease
 from worker.volumes.local import LocalVolumeStore
 
+OWNER_HOOK_TIMEOUT = 10.0  # seconds for the pre_stop hooks of a namespace's owner in a shutdown
 # events that change the observed state, besides health_status
 STATE_CHANGE_EVENTS = (
     "start",
@@ -93,12 +98,14 @@ class EngineTaskHost:
         self._retention = SlotVolumeRetention(self.containers, self.volumes)
         self._files = TaskSecretConfigFiles(self.settings.state / "tasks")
         self._project_mounts = ProjectMountPreparer(self.images, self.volumes, self.synced_mounts)
-        self._namespaces = SharedNamespaces(self.containers)
+        self._namespaces = SharedNamespaces(self.containers, None if self.settings.dev else self._is_ready_to_share)
+        self._stops: dict[str, asyncio.Lock] = {}  # by container ID, from its first stop until it is removed
         self._sharing_tasks: set[str] = set()  # the IDs of those that join another service's namespace
         self._container_ids: dict[str, str] = {}
         self._created_versions: dict[str, int] = {}  # the spec version of each task that has not started
         self._restore_errors: dict[str, str] = {}  # by task ID
         self._forwarded_listeners: dict[str, set[TcpSocket]] = {}
+        self._deferred_hooks: set[str] = set()  # the IDs of owners whose pre_stop hooks a shutdown has yet to run
         self._observed_at_ns = 0
         self._is_host_stopping = False
 
@@ -182,6 +189,8 @@ class EngineTaskHost:
             container, version, self.task_volumes.is_service_active
         )
         await self._project_mounts.prepare(container)
+        if not self.settings.dev and self._namespaces.find_awaited_service(container):
+            return self._inspect(id)  # its owner has stopped meanwhile, and the agent starts it again later
         claim_container_name(self.containers, container)
         self._namespaces.bind(container)
         if await self.containers.start(id):
@@ -206,15 +215,35 @@ class EngineTaskHost:
             container = self.containers.get(self._container_id(task_id))
             async with container.lock:
                 pass  # let a start in progress finish, so that it can be stopped
-            await self.lease.wait_for_resumption(container)
-            await self._retention.record_use(container)
-            await self.hooks.run_pre_stop(container)
-            await self.containers.stop_permanently(container.id)
-            await self._project_mounts.finish(container)
-            await self._retention.trim(container)
+            async with self._stops.setdefault(container.id, asyncio.Lock()):  # its owner may be stopping it too
+                await self._stop_sharers(container)
+                await self.lease.wait_for_resumption(container)
+                await self._retention.record_use(container)
+                await self.hooks.run_pre_stop(container)
+                await self.containers.stop_permanently(container.id)
+                await self._project_mounts.finish(container)
+                await self._retention.trim(container)
             return await self._with_exit_message(self._inspect(self._container_id(task_id)))
         except NotFound:
             return None
+
+    async def _stop_sharers(self, owner: Container) -> None:
+        """Stop the tasks in the owner's namespaces. Raises the first error, once the others have stopped."""
+        if self.settings.dev or not self._sharing_tasks:
+            return
+        sharers = [each for each in list_sharers(self.containers.list(), owner) if each.state.status != "exited"]
+        stops = (self.stop(sharer.labels[TASK_LABEL]) for sharer in sharers)
+        for result in await asyncio.gather(*stops, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+
+    def _is_ready_to_share(self, owner: Container) -> bool:
+        """A route's port does not count, because a sharer may be the one that opens it."""
+        if self._is_host_stopping or owner.id in self._stops or owner in self._manual_stops:
+            return False
+        if self.hooks.is_post_start_pending(owner) or self.hooks.get_failure(owner):
+            return False
+        return owner.state.health is None or owner.state.health.status == "healthy"
 
     async def list_tcp_sockets(self, task_id: str, *, listening: bool) -> list[TcpSocket]:
         container = self._find_running(task_id)
@@ -250,6 +279,7 @@ class EngineTaskHost:
                 await self._retention.remove_container(self.containers.get(id))
             self._container_ids.pop(task_id, None)
             self.hooks.clear_state(id)
+            self._stops.pop(id, None)
         self._sharing_tasks.discard(task_id)
         self._forwarded_listeners.pop(task_id, None)
         self._created_versions.pop(task_id, None)
@@ -265,7 +295,6 @@ class EngineTaskHost:
                 if task_id and (event.action in STATE_CHANGE_EVENTS or event.action.startswith("health_status")):
                     observed = self._try_inspect(task_id, event.actor.id)
                     yield task_id, await self._with_exit_message(observed) if observed is not None else None
-                if task_id and event.action in ("start", "die"):
                     for change in self._observe_sharing_tasks():
                         yield change
             since = time.time_ns()
@@ -274,7 +303,7 @@ class EngineTaskHost:
             await asyncio.sleep(0)
 
     def _observe_sharing_tasks(self) -> Iterator[tuple[str, ObservedContainer]]:
-        """Yield the tasks that another task's start or exit may affect. Their own events report their exits."""
+        """Yield the tasks that another task's start, health or exit may affect. Their own events report their exits."""
         for task_id in sorted(self._sharing_tasks):
             id = self._container_ids.get(task_id)
             observed = self._try_inspect(task_id, id) if id else None
@@ -294,10 +323,15 @@ class EngineTaskHost:
         async def report_state() -> None:
             with suppress(NotFound):
                 await drainer.report_and_drain(task_id, self._inspect(container.id))
+            if container not in self._manual_stops:
+                for sharer_id, observed in [*self._observe_sharing_tasks()]:
+                    await drainer.report_and_drain(sharer_id, observed)
 
-        return self._manual_stops.wrap_stop(
-            container, report_state, partial(drainer.wait_for_requests, task_id, timeout)
-        )
+        async def wait_until_unused() -> None:
+            await drainer.wait_for_requests(task_id, timeout)
+            await self._stop_sharers(container)
+
+        return self._manual_stops.wrap_stop(container, report_state, wait_until_unused)
 
     async def drain_for_shutdown(self, drainer: TaskDrainer, container: Container) -> None:
         """Take a running task out of load balancing, wait for its requests and run its pre_stop hooks."""
@@ -308,7 +342,27 @@ class EngineTaskHost:
         with suppress(ShoalError):  # nothing can postpone the shutdown
             await drainer.report_and_drain(task_id, self._inspect(container.id))
             await drainer.wait_for_requests(task_id, None)
-            await self.hooks.run_pre_stop(container)
+            if not self.settings.dev and self._has_running_sharers(container):
+                self._deferred_hooks.add(container.id)  # they may take down what the sharers rely on
+            else:
+                await self.hooks.run_pre_stop(container)
+
+    def _has_running_sharers(self, owner: Container) -> bool:
+        return bool(self._sharing_tasks) and any(each.running for each in list_sharers(self.containers.list(), owner))
+
+    async def stop_for_shutdown(self, containers: Sequence[Container]) -> None:
+        """Stop the containers because the host shuts down, each after the tasks that share its namespaces."""
+        batches = [[*containers]] if self.settings.dev else order_sharers_first(self.containers.list(), containers)
+        stopped: set[str] = set()
+        for batch in batches:
+            remaining = [each for each in batch if each.id not in stopped]
+            stopped.update(each.id for each in remaining)
+            hooks = [self.hooks.run_pre_stop(each) for each in remaining if each.id in self._deferred_hooks]
+            self._deferred_hooks -= stopped
+            with suppress(TimeoutError):
+                async with asyncio.timeout(OWNER_HOOK_TIMEOUT):
+                    await asyncio.gather(*hooks, return_exceptions=True)
+            await self.containers.stop_for_shutdown(remaining)
 
     def log(self, container_id: str) -> LogReader:
         return self.containers.logs(container_id)

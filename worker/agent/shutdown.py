@@ -52,6 +52,7 @@ class HostShutdown:
     drain_task: Callable[[Container], Awaitable[None]]
     health: NodeHealthMonitor
     offer_promises: Callable[[], Awaitable[None]]
+    stop_containers: Callable[[Sequence[Container]], Awaitable[None]]
 
     async def run_if_host_is_stopping(self, engine: asyncio.Task[None], backups: asyncio.Task[None]) -> None:
         """Do nothing if only the daemon is stopping. Both tasks are canceled: they would restart containers, and hold volumes."""
@@ -78,11 +79,11 @@ class HostShutdown:
 
                 if names := self.replicator.replicated_volume_names():
                     writers = {writer.id: writer for name in names for writer in self.quiescer.find_writers(name)}
-                    await self.containers.stop_for_shutdown([*writers.values()])
+                    await self.stop_containers([*writers.values()])
                     await self._sync_volumes(names, sync_deadline)
                 await self.offer_promises()
             finally:
-                await self.containers.stop_for_shutdown(self.containers.list())
+                await self.stop_containers(self.containers.list())
             await self.offer_promises()  # again, because a primary that has reconnected meanwhile has dropped them
             reports.cancel()
         await self.reporter.report_saved_data()
@@ -92,7 +93,7 @@ class HostShutdown:
         while not await wait_event(_SUSPENSION_POLL_INTERVAL, until):
             suspended = [container for container in self.containers.list() if container.suspended]
             if writers := [container for container in suspended if not is_suspended_past_deadline(container)]:
-                await self.containers.stop_for_shutdown(writers)
+                await self.stop_containers(writers)
 
     async def _drain_tasks(self) -> None:
         try:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from common.api import http
+from common.compose.sidecars import list_group_owner_names
 from common.model import SECOND, Node, RegistryContent, Service, Task, TaskState, VolumePlacement
 from common.model.feature_gates import OFFERED_PROMISES
 from common.protocol.checkup import ERROR, STOP_IMPACT_PATH, WARNING, DoctorFinding, NodeStopImpact
@@ -21,8 +22,8 @@ from manager.scheduling.scheduler.filters import (
     is_schedulable,
     node_filters_for_task,
 )
-from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
+from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.scheduling.scheduler.volume_topology import ADD_MANAGERS_HINT, find_sole_manager
 from manager.state.lookup import node_name, require_object, unique_node_name
@@ -191,8 +192,8 @@ def _service_finding(view: StoreView, service: Service, task: Task, node: Node, 
         else f"job {name} is running on this node and would {'fail' if runs_at_most_once(service) else 'restart'}"
     )
     has_volumes = bool(pinned_volume_names(view, service, task, service.spec.task_template))
-    pin = find_node_affinity(view, service, task.slot, service.spec.task_template, follows_volumes=has_volumes).required
-    if pin and not is_job(service):
+    pin = find_task_affinity(view, service, task.slot, service.spec.task_template, follows_volumes=has_volumes).required
+    if pin and not is_job(service) and not list_group_owner_names(service.spec):  # its owner reports the group's pin
         text += f", and would wait for it, because {pin.reason}"
         hint = f"{off_peak}. A drain moves anonymous volumes, but not host paths or ports"
     elif volumes := sorted(_single_copy_volumes(view, service, task, node)):

@@ -37,7 +37,8 @@ def with_default_network(view: StoreView, spec: ServiceSpec, before: ServiceSpec
     networks = spec.task_template.networks or spec.networks
     had_no_network = before is not None and not before.task_template.networks
     is_confined = user.has_stack(stack) if user.role == DEPLOY else find_group_of_stack(view, stack) is not None
-    if not is_confined or networks or had_no_network:
+    container = spec.task_template.container_spec
+    if not is_confined or networks or had_no_network or (container and container.network_mode):
         return SpecWithNetwork(view, spec, [])
     name = f"{stack}_default"
     existing = next(iter(view.find(Network, "name", name)), None)
@@ -60,8 +61,16 @@ def merge_client_spec(view: StoreView, before: ServiceSpec, spec: ServiceSpec, a
     merged = restore_extension_fields(before, spec, agent)
     stack = before.labels.get(STACK_LABEL, "")
     hidden = merged != spec and before.confined and caller.current_caller().role != DEPLOY
-    return (
-        spec
-        if hidden and confinement_violation(view, before, merged.task_template, Caller(role=DEPLOY, stacks=(stack,)))
-        else merged
-    )
+    if hidden and confinement_violation(view, before, merged.task_template, Caller(role=DEPLOY, stacks=(stack,))):
+        return _with_network_mode_of(before, spec)
+    return merged
+
+
+def _with_network_mode_of(before: ServiceSpec, spec: ServiceSpec) -> ServiceSpec:
+    """Keep a shared network, without which the service would bypass its VPN."""
+    old = before.task_template.container_spec
+    container = spec.task_template.container_spec
+    if old is None or container is None:
+        return spec
+    container = replace(container, network_mode=old.network_mode)
+    return replace(spec, task_template=replace(spec.task_template, container_spec=container))

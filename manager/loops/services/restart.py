@@ -19,6 +19,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
+from common.compose.sidecars import list_group_owner_names
 from common.model import Node, Service, Task, TaskState, Version
 from common.model.service import JobRun
 from common.model.stop_reason import StopReason
@@ -45,6 +46,7 @@ from manager.state.services.task_condition import slow_start_deadline
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
 from manager.state.tasks.canary import is_update_paused
 from manager.state.tasks.runs import active_job_runs
+from manager.state.tasks.sidecars import with_template
 from manager.state.tasks.silent_tasks import is_unreachable
 from manager.state.tasks.slots import (
     EXITED_STATES,
@@ -66,7 +68,8 @@ from manager.state.tasks.slots import (
     shut_down_task,
     task_lifecycle_changed,
 )
-from manager.state.tasks.specs import is_replaced_version
+from manager.state.tasks.specs import is_replaced_version, task_spec
+from manager.state.volumes.sidecar_volumes import awaits_member_volume_move
 from manager.state.volumes.volumes import awaits_volume_move
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.indices import slot_key
@@ -140,6 +143,7 @@ class TaskRestartLoop(TaskCreatingLoop):
         to_replace = [task for task in evicted if task.id not in waits]
         alive = [task for task in filter(should_task_run, tasks) if task not in to_replace]
         yield from _record_image_waits(view, alive, waits)
+        yield from _poll_group_moves(view, service, alive)
 
         if draining := _find_draining_task(view, service, to_replace, tasks):
             to_replace.remove(draining)
@@ -405,7 +409,24 @@ def _needs_replacement(view: StoreView, service: Service, task: Task) -> bool:
         return must_evacuate_task(view, service, task)
     if must_not_restart_elsewhere(service, task):
         return False  # it finishes on the drained node
+    if _is_sharer(view, service, task) or _awaits_group_move(view, service, task):
+        return False  # see manager/loops/tasks/sidecar_groups.py
     return not awaits_volume_move(view, service, task) and can_evict(view, service, task)
+
+
+def _is_sharer(view: StoreView, service: Service, task: Task) -> bool:
+    template = task_spec(view, task) or service.spec.task_template
+    return bool(list_group_owner_names(with_template(service, template).spec))
+
+
+def _poll_group_moves(view: StoreView, service: Service, alive: list[Task]) -> Iterator[Requeue]:
+    for task in alive:
+        if _awaits_group_move(view, service, task):
+            yield Requeue(f"slot:{slot_key(task)}", view.now + DRAIN_POLL_INTERVAL)
+
+
+def _awaits_group_move(view: StoreView, service: Service, task: Task) -> bool:
+    return _is_being_drained(view, task) and awaits_member_volume_move(view, service, task.node_id)
 
 
 def _replacement_reason(view: StoreView, task: Task) -> StopReason:

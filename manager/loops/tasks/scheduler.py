@@ -15,6 +15,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from common.clock import pending_deadline
+from common.compose.sidecars import list_group_owner_names
 from common.model import EPOCH, Cluster, Node, Service, SlotPin, Task, TaskSpec, TaskState, TaskStatus, VolumePlacement
 from common.reasons import Reason
 from manager.loops.base import Requeue, TaskEvent
@@ -24,12 +25,15 @@ from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
 from manager.scheduling.scheduler.item_affinity import with_host_items
 from manager.scheduling.scheduler.new_paths import locate_new_paths
 from manager.scheduling.scheduler.pending import PendingTasks, RecentTaskFailures
-from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, find_node_affinity, has_slot_affinity
+from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity, has_slot_affinity
 from manager.scheduling.scheduler.resources import claim_generic_resources
+from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.takeover import find_takeover
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, holds_resources, task_reservation
+from manager.state.tasks.sidecars import is_in_sidecar_group, with_template
 from manager.state.tasks.slots import FAILURE_STATES, PENDING_MESSAGE
 from manager.state.tasks.specs import task_spec
+from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.state.volumes.volumes import (
     assign_volume_primary,
     explain_volume_pinning,
@@ -103,6 +107,8 @@ class Scheduler:
                 result.append(outcome if isinstance(outcome, Requeue) else PutObject(outcome))
             if len(result) == BATCH_SIZE:
                 return [*result, Requeue("pending", view.now)]
+        if _has_assigned_owner(view, assigned):
+            result.append(Requeue("pending", view.now))  # its sharers may have come earlier in this pass
         return result
 
     def _node_loads(self, view: StoreView) -> tuple[list[NodeLoad], list[NodeLoad]]:
@@ -111,6 +117,11 @@ class Scheduler:
         if loads is not self._cached_loads[0]:
             self._cached_loads = loads, sorted(filter(is_schedulable, loads), key=lambda load: load.node.id)
         return self._cached_loads
+
+
+def _has_assigned_owner(view: StoreView, assigned: Iterable[str]) -> bool:
+    services = filter(None, (view.get(Service, id) for id in assigned))
+    return any(view.size(Service, "namespace_owner", service.spec.name.lower()) for service in services)
 
 
 def predict_node(view: StoreView, task: Task, loads: Iterable[NodeLoad]) -> Node | None:
@@ -193,7 +204,7 @@ def _schedule_group(
             requeue = True
         elif task.status.err != chooser.rejection_reason:
             status = replace(_without_report_wait(task.status), timestamp=view.now, err=chooser.rejection_reason)
-            yield replace(task, status=status.with_reason(_classify_rejection(view, locality, affinity)))
+            yield replace(task, status=status.with_reason(_classify_rejection(view, task, locality, affinity)))
     if requeue:
         yield Requeue("pending", view.now + ERROR_REFRESH_INTERVAL)
 
@@ -219,8 +230,12 @@ def _awaits_withdrawal(view: StoreView, task: Task) -> bool:
     return node is not None and not node.status.is_silent
 
 
-def _classify_rejection(view: StoreView, locality: VolumeLocalityFilter, affinity: NodeAffinity) -> Reason:
-    if wait := find_volume_wait(view, locality.missing_volumes):
+def _classify_rejection(view: StoreView, task: Task, locality: VolumeLocalityFilter, affinity: NodeAffinity) -> Reason:
+    if affinity.awaits_owner:
+        return Reason.OWNER_WAIT
+    service = view.get(Service, task.service_id)
+    member_volumes = locate_member_volumes(view, service) if service else {}
+    if wait := find_volume_wait(view, (*locality.missing_volumes, *member_volumes)):
         return wait
     if any(node.status.is_cut_off for node in view.find(Node, "silent", "true")):
         return Reason.NODES_CUT_OFF
@@ -261,7 +276,9 @@ def _volume_locality_filter(
         name: frozenset((primaries[name],)) if name in primaries else nodes_with_volume(view, name, task.service_id)
         for name in names
     }
-    if service:
+    if service and not list_group_owner_names(with_template(service, spec).spec):
+        locations = locate_member_volumes(view, with_template(service, spec)) | locations
+    if service and not is_in_sidecar_group(view, service):
         locations |= locate_new_paths(view, service, task.slot, spec, locations)
     return VolumeLocalityFilter(locations, partial(explain_volume_pinning, view))
 
@@ -273,7 +290,7 @@ def _node_affinity(
     if service is None:
         return NO_AFFINITY
     follows_volumes = any(locality.volume_nodes.values())
-    affinity = find_node_affinity(
+    affinity = find_task_affinity(
         view, service, task.slot, spec, follows_volumes=follows_volumes, assigned=chosen_nodes
     )
     return affinity if follows_volumes else with_host_items(view, service, task.slot, spec, affinity)

@@ -10,6 +10,7 @@ matches applies:
 4. A global service's task waits, unless it would block an update.
 5. A task that can run nowhere else waits, likewise. A failover stops it in the commit that promotes a replica.
 6. A task of the current version gets a successor, and keeps running meanwhile. manager/loops/tasks/handovers.py decides which stays.
+   A member of a sidecar group gets none, because two tasks must not own its namespaces.
 7. Any other task stops, and is replaced. A manager that may be cut off stops only a successor that is not ready, and
    leaves any other task to the update that it is part of.
 
@@ -27,11 +28,13 @@ from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.pins import find_node_affinity
 from manager.scheduling.scheduler.read_only_paths import explain_stranded_slot
+from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.lookup import node_name
 from manager.state.services.policy import service_policy
 from manager.state.services.stateless import is_presumed_lost
 from manager.state.services.update_order import overlapping_version, starts_replacement_first
+from manager.state.tasks.sidecars import is_in_sidecar_group, list_other_members
 from manager.state.tasks.slots import (
     desired_replicas,
     is_handing_over,
@@ -42,6 +45,7 @@ from manager.state.tasks.slots import (
     should_task_run,
     stable_spec_version,
 )
+from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.state.volumes.slot_pins import has_task_started, is_pinnable
 from manager.state.volumes.volumes import describe_nodes, explain_volume_pinning, nodes_with_volume, pinned_volume_names
 from manager.store.base import StoreView
@@ -135,10 +139,11 @@ def _describe_tie(view: StoreView, service: Service, task: Task, node: Node) -> 
     template = service.spec.task_template
     names = pinned_volume_names(view, service, task, template)
     locations = {name: ids for name in names if (ids := nodes_with_volume(view, name, service.id))}
+    locations |= locate_member_volumes(view, service)
     if any(ids != {node.id} for ids in locations.values()):
         return ""
 
-    if pin := find_node_affinity(view, service, task.slot, template, follows_volumes=bool(locations)).required:
+    if pin := find_task_affinity(view, service, task.slot, template, follows_volumes=bool(locations)).required:
         return pin.reason if pin.node_id == node.id else ""
     if locations:
         return explain_volume_pinning(view, min(locations), (node.id,))
@@ -157,9 +162,9 @@ def _find_static_address(service: Service, task: Task) -> str:
 
 
 def _is_bound_to_data(view: StoreView, service: Service, task: Task) -> bool:
-    """Return whether a volume or a pin decides the slot's node. The task could then not stay once that is another one."""
+    """Return whether a volume, a pin or a group decides the slot's node. The task could then not stay once that is another one."""
     template = service.spec.task_template
-    if pinned_volume_names(view, service, task, template):
+    if pinned_volume_names(view, service, task, template) or is_in_sidecar_group(view, service):
         return True
     return find_node_affinity(view, service, task.slot, template).required is not None
 
@@ -190,10 +195,10 @@ def _is_starting_in_update(service: Service, task: Task) -> bool:
 
 
 def _has_other_eligible_node(view: StoreView, service: Service, own: Node) -> bool:
-    template = service.spec.task_template
-    external = ExternalVolumeFilter(external_volumes(template))
-    others = (node for node in view.all(Node) if node.id != own.id)
-    return any(node_satisfies_placement(node, template) and external.accepts_node(NodeLoad(node)) for node in others)
+    templates = [member.spec.task_template for member in (service, *list_other_members(view, service))]
+    external = ExternalVolumeFilter(name for template in templates for name in external_volumes(template))
+    others = (node for node in view.all(Node) if node.id != own.id and external.accepts_node(NodeLoad(node)))
+    return any(all(node_satisfies_placement(node, template) for template in templates) for node in others)
 
 
 def _is_worth_keeping(view: StoreView, service: Service, task: Task, node: Node) -> bool:

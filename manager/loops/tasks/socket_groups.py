@@ -14,7 +14,8 @@ from common.model.stop_reason import StopReason
 from manager.loops.base import Requeue
 from manager.scheduling.scheduler.filters import is_schedulable, is_worth_moving_to
 from manager.scheduling.scheduler.host_items import has_host_items
-from manager.scheduling.scheduler.pins import find_node_affinity, without_excluded_services
+from manager.scheduling.scheduler.pins import without_excluded_services
+from manager.scheduling.scheduler.sidecar_affinity import find_task_affinity
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache
 from manager.state.tasks.slots import awaits_dependencies, service_mode_name, should_task_run, shut_down_task
 from manager.state.volumes.colocation import ColocationGroup, Link, find_group, find_socket_watchers
@@ -115,7 +116,7 @@ def _is_free_to_move(view: StoreView, service: Service, task: Task) -> bool:
     template = service.spec.task_template
     if not task.status.stateless or pinned_volume_names(view, service, task, template):
         return False
-    return find_node_affinity(view, service, task.slot, template).is_socket_group_node
+    return find_task_affinity(view, service, task.slot, template).is_socket_group_node
 
 
 def _accepts_tasks(node: object) -> bool:

@@ -13,12 +13,12 @@ from common.auth.caller import DAEMON, Caller
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.errors import Conflict, InvalidArgument, ShoalError
-from common.model import Service, ServiceSpec, Stack, Task, UpdateStatus, User
+from common.model import EPOCH, Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
 from manager.state.grants import create_deploy_caller
-from manager.state.progress_lookup import find_service_stack, is_marked_stable
+from manager.state.progress_lookup import find_service_stack, is_marked_stable, progress_in_revision
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.policy import is_exposed, serves_requests
 from manager.state.services.rerun_facts import is_rerun_prevented
@@ -32,6 +32,7 @@ from manager.state.services.stable_version import (
 from manager.state.services.stop_order import with_stop_of
 from manager.state.stacks.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.stacks.progress import with_progress, with_rollback
+from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.slots import awaits_dependencies, is_job, should_task_run
 from manager.state.tasks.specs import is_trying_rotated_values
 from manager.store.base import Change, PutObject, StoreView
@@ -50,7 +51,7 @@ class UpdateFailure(NamedTuple):
 
 
 class ServiceRollback(NamedTuple):
-    """Holds the restored service, the services that share its project files, and their stack if its record changes."""
+    """Holds the restored service, the services that return with it, and their stack if its record changes."""
 
     service: Service
     others: list[Service]
@@ -67,7 +68,8 @@ def roll_back_service(
     """Restore the service's stable or previous version, after a `failure` or at the caller's request. Raises ShoalError.
 
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
-    If one of those cannot return, the files are restored only for a service that serves requests.
+    If one of those cannot return, the files are restored only for a service that serves requests. The members of its sidecar
+    group return too, if the same deploy has updated them.
     `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
     the fallback until the rollback completes. After a `failure`, a target that still has a working task is restored exactly.
     """
@@ -93,6 +95,8 @@ class _RollbackPlanner:
     def plan(self) -> ServiceRollback:
         self._add(self._plan_restoration(self._service, self._failure or UpdateFailure("manually requested rollback")))
         stack = find_service_stack(self._view, self._service)
+        if stack:
+            self._restore_sidecar_group(stack)
         updated = self._record_progress(self._restore_files(stack)) if stack else None
         service, *others = self._restored.values()
         return ServiceRollback(service, others, None if updated == stack else updated)
@@ -161,9 +165,20 @@ class _RollbackPlanner:
                 return target  # ending an unfinished update is never refused
             raise
 
+    def _restore_sidecar_group(self, stack: Stack) -> None:
+        members = list_other_members(self._view, self._service)
+        if not members or not _was_updated_by_last_deploy(stack, self._service):
+            return
+        key = compose_service_key(self._service.spec.name, self._service.spec.labels)
+        cause = UpdateFailure(f"update rolled back because it shares a namespace with {key}")
+        for member in members:
+            if _was_updated_by_last_deploy(stack, member) and _is_server(self._view, member):
+                with suppress(ShoalError):  # the others return even if this one cannot
+                    self._add(self._plan_restoration(member, cause))
+
     def _restore_files(self, stack: Stack) -> Stack:
         files = dict(stack.files)
-        pending = [self._service]
+        pending = [service for id in self._restored if (service := self._view.get(Service, id))]
         while pending:
             service = pending.pop()
             for volume, image in _find_restored_images(self._view, stack, service, self._restored[service.id]):
@@ -251,6 +266,16 @@ class _RollbackPlanner:
     def _leaves_version(self, restored: Service, version: int) -> bool:
         before = self._view.get(Service, restored.id)
         return before is not None and before.spec_version.index == version != restored.spec_version.index
+
+
+def _was_updated_by_last_deploy(stack: Stack, service: Service) -> bool:
+    """Return whether the current revision has given the service a new version, and it still has that one."""
+    revision = stack.current_revision
+    progress = progress_in_revision(revision, service)
+    status = service.update_status
+    if progress is None or status is None or status.state.startswith("rollback"):
+        return False
+    return progress.spec_version == service.spec_version.index and (status.started_at or EPOCH) >= revision.at
 
 
 def _update_author(view: StoreView, service: Service) -> Caller:

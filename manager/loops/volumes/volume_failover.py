@@ -43,6 +43,7 @@ from manager.scheduling.scheduler.replicas import (
 )
 from manager.state.lookup import node_name
 from manager.state.services.disruption import find_unhealthy_sibling_task
+from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.slots import is_task_stopped, should_task_run, shut_down_task
 from manager.state.tasks.specs import task_spec
 from manager.state.volumes.chosen_data import switch_to_chosen_data
@@ -350,7 +351,8 @@ def _placements_for_key(view: StoreView, kind: str, id: str) -> Iterable[VolumeP
             return [placement for reader in readers for placement in _placements_for_key(view, "service", reader.id)]
         case "service":
             service = view.get(Service, id)
-            names = sorted(mounted_volume_names(view, service) if service else ())
+            members = (service, *list_other_members(view, service)) if service else ()
+            names = sorted({name for member in members for name in mounted_volume_names(view, member)})
             return [p for name in names if (p := find_volume_placement(view, name))]
     placements = {p.id: p for p in view.find(VolumePlacement, "node", id)}
     if can_host_volumes(view.get(Node, id)):

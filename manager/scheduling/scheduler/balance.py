@@ -28,6 +28,7 @@ from manager.scheduling.scheduler.placement import node_label_value, spread_labe
 from manager.scheduling.scheduler.usage import NodeLoad, task_reservation
 from manager.state.services.policy import service_policy
 from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.sidecars import is_in_sidecar_group
 from manager.state.tasks.slots import awaits_dependencies, desired_replicas, service_mode_name
 from manager.state.tasks.specs import route_ports
 from manager.store.base import StoreView
@@ -200,6 +201,8 @@ class ServiceSpread:
 def _plan_service_moves(
     view: StoreView, service: Service, simulation: SimulatedNodeLoads, skipped: Collection[str], even_totals: bool
 ) -> Iterator[TaskMove]:
+    if is_in_sidecar_group(view, service):
+        return
     movable = (task for task in view.find(Task, "service", service.id) if _is_movable(service, task))
     tasks = {task.id: task for task in movable if task.id not in skipped and not is_task_pinned(view, service, task)}
     if not tasks:

@@ -9,7 +9,7 @@ The first rule that yields a node applies:
 4. The best node in the spread tree.
 
 Rules 2 to 4 consider the nodes under disk pressure only if no other node fits, and those that have not reported the task's
-host items after them.
+host items after them. The root of a sidecar group first tries the nodes with capacity for the whole group.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from manager.scheduling.scheduler.filters import (
     node_filters_for_task,
 )
 from manager.scheduling.scheduler.host_items import HostItemFilter
+from manager.scheduling.scheduler.member_filter import has_capacity_for_group, list_member_filters
 from manager.scheduling.scheduler.pins import NO_AFFINITY, NodeAffinity
 from manager.scheduling.scheduler.placement import SpreadTreeBranch, SpreadTreeLeaf, build_spread_tree, spread_labels
 from manager.scheduling.scheduler.standby_nodes import select_standby_nodes
@@ -68,7 +69,8 @@ class NodeChooser:
         pinned = [PinnedNodeFilter(affinity.required)] if affinity.required else []
         task_filters = node_filters_for_task(first, spec)
         items = [HostItemFilter(view, affinity.items)] if affinity.items else []
-        self._filters = (*pinned, *task_filters, *items, *([locality] if locality.volume_nodes else ()))
+        members = list_member_filters(view, affinity.members)
+        self._filters = (*pinned, *task_filters, *members, *items, *([locality] if locality.volume_nodes else ()))
         self._pipeline = NodeFilterPipeline(self._filters, filterfalse(is_schedulable, loads))
         has_local_data = bool(local_volume_names(first, spec) or writable_host_paths(spec))
         self._prefers_data = has_local_data and not first.node_id and not locality.volume_nodes
@@ -80,6 +82,9 @@ class NodeChooser:
     @property
     def rejection_reason(self) -> str:
         """The error message for a task that got no node."""
+        required = self._affinity.required
+        if required and self._affinity.awaits_owner:
+            return required.reason
         return self._pipeline.rejection_reason
 
     def choose_node(self, task: Task) -> NodeLoad | None:
@@ -95,7 +100,7 @@ class NodeChooser:
             self._tiers = self._build_tiers()
 
     def _find_node(self, task: Task) -> NodeLoad | None:
-        if load := self._find_own_node(task):
+        if load := self._find_node_for_group(task) or self._find_own_node(task):
             return load
 
         for tier in self._tiers:
@@ -105,6 +110,22 @@ class NodeChooser:
                 self._chosen_tree = tier.tree
                 return load
         return None
+
+    def _find_node_for_group(self, task: Task) -> NodeLoad | None:
+        members = self._affinity.members
+        if not members or self._affinity.is_socket_group_node:
+            return None
+
+        def fits_group(load: NodeLoad) -> bool:
+            if not self._passes_filters(load):
+                return False
+            return has_capacity_for_group(self._view, load.node, task, self._spec, members)
+
+        own = self._find_own_node(task)
+        if own and fits_group(own):
+            return own
+        candidates = (self._build_tree(tier.loads).best_node(fits_group) for tier in self._tiers)
+        return next(filter(None, candidates), None)
 
     def _build_tiers(self) -> list[_Tier]:
         """Split the nodes by their host items, and then into those with enough disk space and those under pressure."""

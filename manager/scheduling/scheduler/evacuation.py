@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from common.compose.names import STACK_LABEL
+from common.compose.sidecars import list_group_owner_names
 from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement, VolumeState
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
@@ -29,6 +30,7 @@ from manager.state.images.standby import can_get_standby_image
 from manager.state.services.dependencies import list_running_dependencies
 from manager.state.services.disruption import find_unhealthy_sibling_task
 from manager.state.services.update_order import starts_replacement_first
+from manager.state.tasks.sidecars import list_live_tasks, list_other_members
 from manager.state.tasks.slots import (
     awaits_dependencies,
     is_job,
@@ -72,11 +74,22 @@ def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
     """Return whether the task is replaced before its node shuts down. A task with volumes moves only with them."""
     if not is_evacuating(view.get(Node, task.node_id)):
         return False
+    if list_group_owner_names(service.spec):
+        return False  # it follows its owner
+    tasks = [(service, task), *_find_member_tasks(view, service)]
+    if not all(_can_task_leave(view, *each) for each in tasks):
+        return False
+    return any(_can_run_tasks(view, node, tasks) for node in view.all(Node))
+
+
+def _find_member_tasks(view: StoreView, service: Service) -> list[ServiceTask]:
+    return [(member, task) for member in list_other_members(view, service) for task in list_live_tasks(view, member)]
+
+
+def _can_task_leave(view: StoreView, service: Service, task: Task) -> bool:
     if service_mode_name(service) != "replicated" or service.spec.one_by_one or _needs_own_node(view, service, task):
         return False
-    if _resumes_with_data(view, service, task):
-        return False
-    return any(_can_run_tasks(view, node, [(service, task)]) for node in view.all(Node))
+    return not _resumes_with_data(view, service, task)
 
 
 def _resumes_with_data(view: StoreView, service: Service, task: Task) -> bool:
@@ -141,6 +154,8 @@ def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) 
     if len({placement.primary for placement in group}) > 1 or not all(_can_leave(view, each) for each in group):
         return ""
     users = [*_find_volume_users(view, group)]
+    members = [each for service, _ in users for each in _find_member_tasks(view, service)]
+    users = [*{task.id: (service, task) for service, task in (*users, *members)}.values()]
     if not all(_can_follow_volumes(view, service, task) for service, task in users):
         return ""
 

@@ -27,6 +27,7 @@ from common.model.service import NodePin
 from common.specs.bind_mounts import mounted_host_paths
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.host_items import ItemRequirement
+from manager.scheduling.scheduler.member_filter import MemberNeeds
 from manager.scheduling.scheduler.usage import NodeLoad
 from manager.state.lookup import node_name
 from manager.state.tasks.slots import should_task_run
@@ -40,6 +41,7 @@ from manager.state.volumes.colocation import (
 )
 from manager.state.volumes.group_locations import find_socket_group_node
 from manager.state.volumes.idle_readers import find_failover_users
+from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import (
     current_slot_pin,
     current_slot_pins,
@@ -73,6 +75,8 @@ class NodeAffinity(NamedTuple):
     is_socket_group_node: bool = False  # the preferred node applies even if the service keeps failing there
     items: ItemRequirement | None = None  # what a node needs, if none is required
     report_wait: str = ""  # describes the nodes' reports that could still change the choice
+    members: tuple[MemberNeeds, ...] = ()  # the rest of its sidecar group, which must be able to follow
+    awaits_owner: bool = False  # the service whose namespace it shares has no node
 
 
 NO_AFFINITY = NodeAffinity()
@@ -161,8 +165,8 @@ class VolumeAnchor(NamedTuple):
 
 def list_volume_anchors(view: StoreView, volume: str) -> Iterator[VolumeAnchor]:
     """Yield the anchors of the volume's users. That of an idle reader counts only while its node is ready."""
-    failover_users = {service.id for service, _ in find_failover_users(view, volume)}
-    for service, mount in services_pinned_to_volume(view, volume):
+    failover_users = {service.id for service, _ in with_sidecar_members(view, find_failover_users(view, volume))}
+    for service, mount in with_sidecar_members(view, services_pinned_to_volume(view, volume)):
         slot = slot_of_volume(view, mount.source, volume)
         for stored in view.find(SlotPin, "service", service.spec.name):
             if slot not in ("", str(stored.slot)):

@@ -27,6 +27,7 @@ from manager.state.lookup import node_name, summarize_names
 from manager.state.volumes.colocation import SERVICE_LINKS, Link, colocated_volumes, find_group
 from manager.state.volumes.group_locations import find_socket_group_volumes
 from manager.state.volumes.idle_readers import find_failover_users
+from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.volume_lineage import find_replica_states, has_current_replica
 from manager.state.volumes.volumes import (
     find_stable_version_volumes,
@@ -47,7 +48,16 @@ def can_host_volumes(node: Node | None) -> bool:
 
 def satisfies_constraints(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether the node satisfies the placement constraints of the services that fail over with the volume."""
-    return _satisfies_users(placement, node, find_failover_users(view, placement.spec.name))
+    return _satisfies_users(placement, node, _find_failover_followers(view, placement))
+
+
+def _find_followers(view: StoreView, placement: VolumePlacement) -> list[tuple[Service, Mount]]:
+    """Return the services that run on the volume's primary."""
+    return with_sidecar_members(view, services_pinned_to_volume(view, placement.spec.name))
+
+
+def _find_failover_followers(view: StoreView, placement: VolumePlacement) -> list[tuple[Service, Mount]]:
+    return with_sidecar_members(view, find_failover_users(view, placement.spec.name))
 
 
 def _satisfies_users(placement: VolumePlacement, node: Node, users: Iterable[tuple[Service, Mount]]) -> bool:
@@ -58,12 +68,12 @@ def _satisfies_users(placement: VolumePlacement, node: Node, users: Iterable[tup
 
 def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether all services that use the volume could follow it to the node. A replica needs only their constraints."""
-    users = [*services_pinned_to_volume(view, placement.spec.name)]
+    users = _find_followers(view, placement)
     return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
 
 
 def _can_be_primary_without_idle_readers(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    users = find_failover_users(view, placement.spec.name)
+    users = _find_failover_followers(view, placement)
     return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
 
 
@@ -144,7 +154,7 @@ def select_replica_nodes(view: StoreView, placement: VolumePlacement, preferred:
     # The only manager comes last: if it fails, its replica cannot renew the primary's lease, so the writers are fenced.
     # Only a node that one of the volume's services cannot use is worse, such as one that lacks a read-only host path.
     manager_id = manager.id if (manager := find_sole_manager(view)) else ""
-    users = [*services_pinned_to_volume(view, placement.spec.name)]
+    users = _find_followers(view, placement)
     requirements = [*find_volume_path_requirements(view, placement.spec.name, users)]
 
     def excludes_user(id: str) -> bool:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from common.compose.errors import ComposeError
 from common.compose.names import STACK_LABEL
 from common.compose.runtime_policy import runtime_policy
+from common.compose.sidecars import without_owners
 from common.errors import InvalidArgument, NotFound, ShoalError
 from common.ids import random_object_id
 from common.model import Config, Network, PinnedImage, Revision, Secret, Service, ServiceSpec, Stack, StackSpec
@@ -485,4 +486,5 @@ def _without_allocated_ports(service: Service) -> Service:
 def _with_released_claims(service: Service, desired: ServiceSpec) -> Service:
     """Release the service's ports and dropped routes, so that another service in the deploy can take them over."""
     spec = replace(service.spec, endpoint_spec=None, web=desired.web, labels=desired.labels)
+    spec = without_owners(spec)  # it is checked against them when it is planned, which is after them
     return _without_allocated_ports(replace(service, spec=spec))

@@ -11,6 +11,7 @@ from graphlib import CycleError, TopologicalSorter
 from msgspec.structs import replace
 
 from common.compose.names import OWNER_VERSIONS_LABEL
+from common.compose.sidecars import list_owner_names
 from common.model import Service, ServiceSpec
 from common.specs.single_node import referenced_service, split_volume_source
 from manager.store.base import StoreView
@@ -23,9 +24,10 @@ def _list_owners(spec: ServiceSpec) -> list[str]:
 
 
 def order_owners_first(specs: Mapping[str, ServiceSpec]) -> list[str]:
-    """Return the keys of `specs`, with each service after those whose volumes it uses."""
+    """Return the keys of `specs`, with each service after those whose volumes or namespaces it uses."""
     keys = {spec.name: key for key, spec in specs.items()}
-    owners = {key: [keys[name] for name in _list_owners(spec) if name in keys] for key, spec in specs.items()}
+    names = {key: (*_list_owners(spec), *list_owner_names(spec.task_template)) for key, spec in specs.items()}
+    owners = {key: [keys[name] for name in names[key] if name in keys] for key in specs}
     try:
         return [*TopologicalSorter(owners).static_order()]
     except CycleError:  # the translation reports it

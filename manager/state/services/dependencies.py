@@ -11,9 +11,10 @@ from itertools import islice, takewhile
 from msgspec.structs import replace
 
 from common.compose.runtime_policy import runtime_policy
+from common.compose.sidecars import list_group_owner_names
 from common.model import Service, ServiceSpec, Task, TaskState
 from common.model.service import Dependency
-from common.reasons import UNHEALTHY_REASONS
+from common.reasons import PORT_WAITS, UNHEALTHY_REASONS
 from common.specs.graph import shortest_path
 from manager.state.progress_lookup import (
     find_service_stack,
@@ -85,6 +86,8 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
         target = resolve_dependency(view, service, dependency)
         if target and _is_condition_met(view, target, dependency.condition):
             continue
+        if target and _awaits_port_of_sharer(view, target, service):
+            continue
         if target and dependency.condition == "completed" and is_stopped_after_completion(view, target):
             continue  # as in Compose, stopping a container that has exited changes nothing
         if _is_required(view, service, dependency, target):
@@ -92,6 +95,13 @@ def first_unmet_dependency(view: StoreView, service: Service) -> Dependency | No
         if target and not target.stopped and not has_failed_condition(view, target, dependency.condition):
             return dependency
     return None
+
+
+def _awaits_port_of_sharer(view: StoreView, owner: Service, sharer: Service) -> bool:
+    """Return whether the owner's new task waits for a port in its network, which may be the sharer's to open."""
+    if owner.spec.name not in list_group_owner_names(sharer.spec):
+        return False
+    return any(task.status.reason in PORT_WAITS for task in tasks_in_phase(view, owner, "starting"))
 
 
 def is_blocked_by_stopped(view: StoreView, service: Service, dependency: Dependency, target: Service) -> bool:

@@ -32,10 +32,12 @@ from manager.state.services.stop_order import describe_stop_wait
 from manager.state.services.task_condition import TaskCondition, classify_task, find_previous_task, find_task_reason
 from manager.state.tasks.canary import awaits_approval, is_canary_awaiting_promotion, is_update_paused
 from manager.state.tasks.runs import active_job_runs, last_run_error
+from manager.state.tasks.sidecars import list_owners
 from manager.state.tasks.silent_tasks import find_silent_tasks, has_reachable_successor
 from manager.state.tasks.slots import (
     FAILURE_STATES,
     awaits_dependencies,
+    desired_replicas,
     is_job,
     is_slot_finished,
     is_task_stopped,
@@ -365,6 +367,8 @@ def _assess_task(view: StoreView, service: Service, task: Task, phase: str) -> A
     condition = classify_task(view, service, task)
     if condition is TaskCondition.RESTARTING:
         return Assessment(CONVERGING, "a process is restarting in its container")
+    if task.status.reason == Reason.OWNER_WAIT:
+        return _assess_owner_wait(view, service, task)
     reason = task.status.err or (
         previous_task_error(view, task) if task.consecutive_restarts else "health check is failing"
     )
@@ -387,6 +391,24 @@ def _assess_task(view: StoreView, service: Service, task: Task, phase: str) -> A
     if not reason:
         return Assessment(CONVERGING, "last task exited, starting a replacement")
     return Assessment(DEGRADED, reason, task.status.reason)
+
+
+def _assess_owner_wait(view: StoreView, service: Service, task: Task) -> Assessment:
+    """Assess a task that waits for the service whose namespace it shares. That is normal while the owner starts."""
+    owners = list_owners(view, service)
+    if not owners or any(owner.stopped or not desired_replicas(owner.spec.mode) for owner in owners):
+        return Assessment(DEGRADED, task.status.err, Reason.OWNER_WAIT)
+    for owner in owners:
+        if error := _assess_task_errors(view, owner) or _assess_exited_owner(view, owner):
+            state = CONVERGING if error.state == CONVERGING else DEGRADED
+            return Assessment(state, f"{task.status.err}: {error.reason}", Reason.OWNER_WAIT)
+    return Assessment(CONVERGING, task.status.err, Reason.OWNER_WAIT)
+
+
+def _assess_exited_owner(view: StoreView, owner: Service) -> Assessment | None:
+    if any(map(should_task_run, view.find(Task, "service", owner.id))):
+        return None
+    return Assessment(DEGRADED, "it has exited, and is not restarted")
 
 
 def _reserves_more_than_any_node(view: StoreView, service: Service) -> bool:

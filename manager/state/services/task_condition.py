@@ -74,7 +74,7 @@ def classify_task(view: StoreView, service: Service, task: Task, started_at: dat
     if is_waiting_for_node(task):
         return TaskCondition.AWAITS_NODE
     if state is not TaskState.RUNNING:
-        is_rejected = task.status.err and state.order < TaskState.ASSIGNED.order
+        is_rejected = task.status.err and state.order < TaskState.ASSIGNED.order and reason != Reason.OWNER_WAIT
         return TaskCondition.UNSCHEDULABLE if is_rejected else TaskCondition.STARTING
 
     if reason in UNHEALTHY_REASONS:

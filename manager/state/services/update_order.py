@@ -1,7 +1,7 @@
 """Decides whether a task's replacement starts before the task stops, in updates, rollbacks, drains and rebalancing.
 
-`choose_update_order` (manager/state/services/policy.py) sets the order. This module adds what the definitions of the image and volumes
-forbid.
+`choose_update_order` (manager/state/services/policy.py) sets the order. This module adds what the definitions of the image, the volumes
+and a sidecar group forbid.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from common.model import Service, Task, Version
 from common.model.service_policy import START_FIRST, STOP_FIRST, UpdatePolicy
 from manager.state.services.policy import UpdateOrder, choose_update_order, resolve_policy
 from manager.state.tasks.canary import is_update_paused
+from manager.state.tasks.sidecars import list_sharers
 from manager.state.tasks.slots import choose_task_version, should_task_run
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
@@ -20,7 +21,9 @@ def starts_replacement_first(view: StoreView, service: Service, task: Task, *, r
     # An earlier release may have stored an order that the service's ports or volumes forbid.
     policies = resolve_policy(service.spec)
     policy = policies.rollback if rollback else policies.update
-    return policy.order == START_FIRST and not _has_unshared_volume(view, service, task, policy)
+    if policy.order != START_FIRST or list_sharers(view, service):
+        return False
+    return not _has_unshared_volume(view, service, task, policy)
 
 
 def overlapping_version(service: Service, task: Task) -> Version:
@@ -38,6 +41,8 @@ def _has_unshared_volume(view: StoreView, service: Service, task: Task, policy: 
 
 def expected_update_order(view: StoreView, service: Service) -> UpdateOrder:
     """Return the order in which an update will replace the service's current tasks."""
+    if sharers := list_sharers(view, service):
+        return UpdateOrder(STOP_FIRST, f"{sharers[0].spec.name} shares its namespace")
     chosen = choose_update_order(service.spec)
     tasks = filter(should_task_run, view.find(Task, "service", service.id))
     if chosen.order == STOP_FIRST or any(starts_replacement_first(view, service, task) for task in tasks):

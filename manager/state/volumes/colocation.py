@@ -1,15 +1,16 @@
 """Finds the services and volumes that belong on one node. A group is everything that is reachable over the chosen kinds of links.
 
-A hard link joins tasks that use the same files, and therefore must share a node:
+A hard link joins tasks that use the same files or namespaces, and therefore must share a node:
 
 - VOLUME: both mount a volume that has a primary node.
 - SLOT_VOLUME: the same, for a volume that is named after a slot, or an anonymous one that is moving. It links only that slot.
 - HOST_PATH: one writes to a host path that the other mounts, even read-only, or as a parent or subdirectory.
+- NAMESPACE: one joins a namespace of the other (manager/state/tasks/sidecars.py).
 
 A soft link joins services of one stack that work better on one node. It is a preference, and never keeps a task from starting:
 
 - LOOPBACK: both have one task, and publish a loopback port or reach one from the host's network. One reverse proxy usually
-  serves them all.
+  serves them all. A service that sends its logs to such a port is linked too, with any number of tasks.
 - SOCKET: the stack has a watcher, which is a service that mounts Docker's socket and has no constraints. The socket lists only the
   containers of its own node, so it links all services that the file does not spread over nodes.
 
@@ -29,7 +30,9 @@ from common.model import Network, Service, Task, VolumePlacement
 from common.model.shared import Mount
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
+from common.specs.log_address import find_loopback_log_port
 from common.specs.volume_names import SLOT_TEMPLATE
+from manager.state.tasks.sidecars import is_in_sidecar_group, list_neighbors
 from manager.state.tasks.slots import desired_replicas, should_task_run
 from manager.state.volumes.slot_pins import is_pinnable, mounted_local_paths, written_local_paths
 from manager.state.volumes.slot_volumes import slot_volume_names
@@ -51,12 +54,13 @@ class Link(Enum):
     VOLUME = auto()
     SLOT_VOLUME = auto()
     HOST_PATH = auto()
+    NAMESPACE = auto()
     LOOPBACK = auto()
     SOCKET = auto()
 
 
-SERVICE_LINKS = (Link.VOLUME, Link.HOST_PATH)  # the hard links that apply to all tasks of a service
-VOLUME_LINKS = (Link.VOLUME, Link.SLOT_VOLUME)  # the hard links whose data can move
+SERVICE_LINKS = (Link.VOLUME, Link.HOST_PATH, Link.NAMESPACE)  # the hard links that apply to all tasks of a service
+VOLUME_LINKS = (Link.VOLUME, Link.SLOT_VOLUME, Link.NAMESPACE)  # the hard links whose data can move
 
 
 class ColocationGroup(NamedTuple):
@@ -85,6 +89,8 @@ def find_group(
 def _may_have_links(view: StoreView, service: Service, stack: str) -> bool:
     container = service.spec.task_template.container_spec
     if (container and container.mounts) or view.size(VolumePlacement, "owner", service.id):
+        return True
+    if is_in_sidecar_group(view, service):
         return True
     return bool(view.size(Service, "loopback", stack) or view.size(Service, "docker_socket", stack))
 
@@ -124,6 +130,7 @@ class _GroupSearch:
         self._add(start, start_slot)
         for service, slot in self._queue:  # grows during the loop
             self._follow_soft_links(service)
+            self._follow_namespaces(service)
             self._follow_host_paths(service)
             self._follow_volumes(service, slot)
 
@@ -142,6 +149,11 @@ class _GroupSearch:
                 self._soft_links.append(link)
                 for member in members.values():
                     self._add(member)
+
+    def _follow_namespaces(self, service: Service) -> None:
+        if Link.NAMESPACE in self._links and ONE_OFF_LABEL not in service.spec.labels:
+            for neighbor in list_neighbors(self._view, service):
+                self._add(neighbor)
 
     def _follow_host_paths(self, service: Service) -> None:
         if Link.HOST_PATH not in self._links or not is_pinnable(service.spec):
@@ -218,7 +230,16 @@ def _loopback_members(view: StoreView, stack: str) -> list[Service]:
         if _can_link(service) and desired_replicas(service.spec.mode) == 1
         if service.id in publishers or _uses_host_network(view, service)
     ]
+    members += _list_log_senders(view, stack, members)
     return members if len(members) > 1 else []
+
+
+def _list_log_senders(view: StoreView, stack: str, members: list[Service]) -> list[Service]:
+    """Return the stack's other services whose log address is a loopback port of one of the members."""
+    endpoints = (member.spec.endpoint_spec for member in members)
+    ports = {port.published_port for endpoint in endpoints if endpoint for port in endpoint.ports if port.host_ip}
+    others = (service for service in view.find(Service, "stack", stack) if service not in members)
+    return [each for each in others if _can_link(each) and find_loopback_log_port(each.spec.task_template) in ports]
 
 
 def _uses_host_network(view: StoreView, service: Service) -> bool:

@@ -11,6 +11,7 @@ from common.errors import Conflict, InvalidArgument, NotFound
 from common.model import Node, Service, SlotPin, Task
 from common.model.stop_reason import StopReason
 from manager.state.lookup import find_object, node_name
+from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.slots import is_job, should_task_run, shut_down_task
 from manager.state.volumes.colocation import SERVICE_LINKS, find_group
 from manager.state.volumes.slot_pins import (
@@ -132,7 +133,8 @@ def _linked_services(view: StoreView, service: Service | None, pins: Sequence[Sl
     for seed in seeds:
         if seed.id not in members:
             group = find_group(view, seed, SERVICE_LINKS)
-            members |= {member.id: member for member in (group.services if group.written_paths else (seed,))}
+            sidecars = (seed, *list_other_members(view, seed))
+            members |= {member.id: member for member in (group.services if group.written_paths else sidecars)}
     return [*members.values()]
 
 

@@ -190,6 +190,7 @@ class Daemon:
             partial(asyncio.sleep, 0),
             health,
             offer_promises,
+            containers.stop_for_shutdown,
         )
         backups = self.process.spawn(asyncio.sleep(0))
         await self.process.call(partial(shutdown.run_if_host_is_stopping, self._engine, backups))

@@ -120,6 +120,8 @@ def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[s
         return generate_data_steps(seed, length)
     if is_virtual and seed % 37 == 20:
         return generate_job_steps(seed, length)
+    if is_virtual and seed % 41 == 21:
+        return generate_sidecar_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
 
 
@@ -163,6 +165,26 @@ def generate_job_steps(seed: int, length: int) -> list[str]:
             "job-rollback": 1,
             "job-update-dependency": 1,
             "job-edit": 1,
+        }
+        steps += random.choices([*weights], [*weights.values()])
+    return steps
+
+
+def generate_sidecar_steps(seed: int, length: int) -> list[str]:
+    """Return steps of sidecar_steps.py, and those that move or interrupt its group."""
+    random = Random(seed)
+    steps = ["sidecar-up all"]
+    while len(steps) < length:
+        member = random.choice(("vpn", "app", "debug"))
+        node = random.randrange(3)
+        weights = {
+            f"sidecar-up {random.choice((member, 'all'))}": 3,
+            f"sidecar-break {member}": 1,
+            f"sidecar-volume {random.choice((member, 'none'))}": 2,
+            f"sidecar-avoid {node}": 1,
+            f"sidecar-crash {member}": 1,
+            f"drain {node}": 3,
+            f"{random.choice(('reboot', 'shutdown', 'partition'))} {node} {random.choice((5, 25, 120))}": 4,
         }
         steps += random.choices([*weights], [*weights.values()])
     return steps

@@ -23,6 +23,7 @@ from tests.simulation.sequences.preview_steps import PreviewSteps
 from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
+from tests.simulation.sequences.sidecar_steps import SIDECAR_STACK, SidecarSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
 from tests.simulation.sequences.upload_steps import UploadSteps
 from tests.simulation.sequences.user import StackUser
@@ -58,10 +59,12 @@ class SequenceRunner:
         self._drained = ""
         self._data_steps = None
         self._job_steps = None
+        self._sidecars = None
         self._previews = None
         if isinstance(target, VirtualCluster):
             self._data_steps = DataSteps(target, directory / DATA_STACK, log)
             self._job_steps = JobSteps(target, directory / JOB_STACK, log)
+            self._sidecars = SidecarSteps(target, directory / SIDECAR_STACK, log)
             self._previews = PreviewSteps(target, self._users[0], log)
 
     def run_step(self, step: str) -> None:
@@ -71,7 +74,15 @@ class SequenceRunner:
         groups = [group(self._target, self._users[0]) for group in STEP_GROUPS]
         [action] = [
             getattr(owner, method)
-            for owner in (self, self._users[0], self._data_steps, self._job_steps, self._previews, *groups)
+            for owner in (
+                self,
+                self._users[0],
+                self._data_steps,
+                self._job_steps,
+                self._sidecars,
+                self._previews,
+                *groups,
+            )
             if hasattr(owner, method)
         ]
         if name in ("edit", "switch"):
@@ -85,6 +96,8 @@ class SequenceRunner:
             user.checks.check_after_any_step()
         if self._previews:
             self._previews.check_after_any_step()
+        if self._sidecars:
+            self._sidecars.check_after_any_step()
         outages = self._target.take_outages()
         if outages and name not in ("crash", "docker-stop", "reboot", "partition"):
             for user in serving:

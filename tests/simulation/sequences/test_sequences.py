@@ -32,6 +32,10 @@ SEQUENCES = {
         "job-up restore; job-up second; job-cancel stop; job-compose name restart; job-update-dependency; job-edit; "
         "job-rollback; job-compose files stop; job-compose files start"
     ),
+    "sidecar group": (
+        f"sidecar-up all; {DRAIN_ALL}; sidecar-break debug; sidecar-volume app; reboot 0 120; partition 1 120; drain 0"
+    ),
+    "new constraint moves the volume of a sidecar": "sidecar-volume app; sidecar-avoid 0; sidecar-avoid 1",
     "stopped data store": "stopped-store",
     "drain after a failed migration": f"edit uploads web; up; {FAILED_MIGRATION}; {DRAIN_ALL}",
     "start after a failed migration": f"up; {FAILED_MIGRATION}; stop web; start web; stop all; start all",
@@ -393,6 +397,11 @@ INJECTED_BUGS = {  # the invariant, a sequence, and the function to replace
         "finished-job-stays-finished",
         "finished and canceled jobs",
         ("manager.api.services.start_stop._mark_canceled", lambda _, service: service),
+    ),
+    "sharer stays when its owner moves": (
+        "sharer-runs-with-owner",
+        "sidecar group",
+        ("manager.loops.tasks.sidecar_groups._has_owner_left", lambda *_: False),
     ),
     "stop without a reason": (
         "stop-has-reason",

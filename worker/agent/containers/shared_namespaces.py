@@ -2,13 +2,16 @@
 
 A task is often prepared before that container exists, so its container records the service in an annotation, and is bound to an owner
 when it starts. A namespace belongs to one run of its owner. Once another run has taken over, the agent has the task replaced.
+
+On a server, a sharer must never run without its owner, which may be a VPN. It starts once the owner is healthy, stops before the
+owner does, and is replaced as soon as the owner has exited.
 """
 
 from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -16,6 +19,7 @@ from msgspec.structs import replace
 from common.compose.service_names import CONTAINER_NUMBER_LABEL
 from common.errors import Conflict, NotFound
 from common.model.container import HostConfig
+from common.one_off import ONE_OFF_LABEL
 from common.specs.single_node import CONTAINER_PREFIX, NAMESPACE_FIELDS, referenced_service
 from worker.engine.container.container import SERVICE_NAME_LABEL, TASK_LABEL, Container
 from worker.engine.containers import ContainerManager
@@ -54,9 +58,31 @@ def select_first_replica(containers: Iterable[Container], service: str) -> Conta
     return min((each for each in tasks if each.labels.get(SERVICE_NAME_LABEL) == service), key=rank, default=None)
 
 
+def list_sharers(containers: Iterable[Container], owner: Container) -> list[Container]:
+    """Return the task containers that are bound to one of the owner's namespaces, whether or not they run."""
+    mode = CONTAINER_PREFIX + owner.id
+
+    def is_bound(container: Container) -> bool:
+        return any(getattr(container.host_config, field) == mode for field in find_owner_services(container))
+
+    return [container for container in containers if is_bound(container)]
+
+
+def order_sharers_first(containers: Sequence[Container], stopping: Sequence[Container]) -> list[list[Container]]:
+    """Return batches in which to stop `stopping`. Each batch has the running sharers of the next, which may repeat some of them."""
+    running = [container for container in containers if container.running and find_owner_services(container)]
+    batches = [[*stopping]]
+    while sharers := {each.id: each for owner in batches[0] for each in list_sharers(running, owner)}:
+        batches.insert(0, [*sharers.values()])
+    return batches
+
+
 class SharedNamespaces:
-    def __init__(self, containers: ContainerManager) -> None:
+    """`is_ready` returns whether a running owner is healthy and not stopping. It is None on a development node."""
+
+    def __init__(self, containers: ContainerManager, is_ready: Callable[[Container], bool] | None = None) -> None:
         self._containers = containers
+        self._is_ready = is_ready
 
     def bind(self, container: Container) -> None:
         """Point a container that is about to start at the current owners. Raises Conflict if one is not running."""
@@ -70,9 +96,13 @@ class SharedNamespaces:
             container.set_record(host=replace(container.host_config, **modes))
 
     def find_awaited_service(self, container: Container) -> str:
-        """Return a service that has to run before the container can start, or ""."""
+        """Return a service that has to run, or to be ready, before the container can start. Return "" if there is none."""
         services = find_owner_services(container).values() if container.state.status == "created" else ()
-        return next((service for service in services if self._find_running_owner(service) is None), "")
+        return next((service for service in services if not self._can_join(service)), "")
+
+    def _can_join(self, service: str) -> bool:
+        owner = self._find_running_owner(service)
+        return owner is not None and (self._is_ready is None or self._is_ready(owner))
 
     def has_lost_namespace(self, container: Container) -> bool:
         """Return whether a namespace of the container has been replaced, or has killed the container by ending."""
@@ -80,6 +110,8 @@ class SharedNamespaces:
             return False  # it joins the namespaces when it starts
         for field, service in find_owner_services(container).items():
             owner = self._find_joined_run(container, field)
+            if self._is_ready and (owner is None or _was_stopped_for_owner(container)):
+                return True
             if owner is None and self._find_running_owner(service):
                 return True
             if field == "pid_mode" and _was_killed(container) and (owner is None or _is_exiting(owner)):
@@ -98,6 +130,11 @@ class SharedNamespaces:
             if owner.running and created_at and joined_at and created_at <= joined_at:
                 return owner
         return None
+
+
+def _was_stopped_for_owner(container: Container) -> bool:
+    """The daemon's other reasons to stop a task take precedence in its status, except for the disconnect of a one-off's client."""
+    return not container.running and container.state.stopped_by_daemon and ONE_OFF_LABEL not in container.labels
 
 
 def _was_killed(container: Container) -> bool:

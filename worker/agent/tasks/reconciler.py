@@ -264,4 +264,4 @@ def _newer_observation(before: ObservedContainer | None, result: ObservedContain
     """Return the action's result, unless the same or a later phase was observed while the action ran."""
     if before is None or result is None or _PHASE_ORDER[before.phase] < _PHASE_ORDER[result.phase]:
         return result
-    return before
+    return result if result.phase is before.phase and result.awaited_service else before

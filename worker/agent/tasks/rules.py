@@ -161,8 +161,15 @@ class TrackedTask:
 
     @property
     def follows_namespace_owner(self) -> bool:
-        """Return whether the task waits for the owner of a shared namespace, and is replaced with it. A job fails or continues."""
-        return self.task is not None and self.task.job_iteration is None
+        """Return whether the task waits for the owner of a shared namespace, and is ends with it.
+
+        On a development node, a job fails or continues instead.
+        """
+        return self.task is not None and (self.task.job_iteration is None or not _is_on_development_node(self.task))
+
+    @property
+    def awaited_service(self) -> str:
+        return self.observed.awaited_service if self.observed and self.follows_namespace_owner else ""
 
     @property
     def has_lost_namespace(self) -> bool:
@@ -267,18 +274,31 @@ def _advance_created(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
         return build_task_status(tracked, TaskState.READY, "prepared", now)
     if state is TaskState.READY and not tracked.is_start_deferred:
         return _release_prepared(tracked, now)
+    if state is TaskState.STARTING and tracked.awaited_service:
+        return _report_owner_wait(tracked, now)
     if state is TaskState.RUNNING:
         return _lost_container_status(tracked, now, "the task's container is not running")
     return None
 
 
 def _release_prepared(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
-    assert tracked.observed is not None
-    service = tracked.observed.awaited_service
-    if not service or not tracked.follows_namespace_owner:
-        return build_task_status(tracked, TaskState.STARTING, "starting", now)
-    error = f"waiting for service {service} to run, because it shares a namespace with it"
-    return None if tracked.status.err == error else build_task_status(tracked, TaskState.READY, "prepared", now, error)
+    if tracked.awaited_service:
+        return _report_owner_wait(tracked, now)
+    return build_task_status(tracked, TaskState.STARTING, "starting", now)
+
+
+def _report_owner_wait(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
+    is_development = _is_on_development_node(tracked.task)
+    goal = "run" if is_development else "run and be healthy"
+    error = f"waiting for service {tracked.awaited_service} to {goal}, because it shares a namespace with it"
+    if tracked.status.err == error:
+        return None
+    status = build_task_status(tracked, tracked.status.state, tracked.status.message, now, error)
+    return status if is_development else status.with_reason(Reason.OWNER_WAIT)
+
+
+def _is_on_development_node(task: Task | None) -> bool:
+    return task is not None and runtime_policy(task.service_annotations).assumes_single_node
 
 
 def _lost_container_status(tracked: TrackedTask, now: datetime, error: str) -> TaskStatus:
@@ -301,7 +321,7 @@ def _advance_running(tracked: TrackedTask, now: datetime) -> TaskStatus | None:
     if tracked.status.state is not TaskState.RUNNING:
         if (healthy or err) and not tracked.should_stop:
             return build_task_status(tracked, TaskState.RUNNING, "started", now, err).with_reason(reason)
-        if tracked.status.state.order < TaskState.STARTING.order:
+        if tracked.status.state.order < TaskState.STARTING.order or tracked.status.reason == Reason.OWNER_WAIT:
             return build_task_status(tracked, TaskState.STARTING, "starting", now)
         if tracked.awaited_ports and not healthy:
             message, reason = _describe_port_wait(tracked)
@@ -374,13 +394,24 @@ def _advance_exited(tracked: TrackedTask, now: datetime) -> TaskStatus:
         status = _exit_failure_status(tracked, now, "killed because its monitor (conmon) died")
         return with_stop_reason(status, StopReason.MONITOR_LOST)
     if tracked.has_lost_namespace:
-        status = build_task_status(tracked, TaskState.SHUTDOWN, "its shared namespace has ended", now)
-        return with_stop_reason(status, StopReason.NAMESPACE_LOST)
+        return with_stop_reason(_lost_namespace_status(tracked, now), StopReason.NAMESPACE_LOST)
     if observed.manually_stopped:
         return with_stop_reason(_manual_stop_status(tracked, now), StopReason.CONTAINER_STOPPED)
     if observed.stopped_by_daemon and _is_one_off(tracked.task):
         return with_stop_reason(_exit_status(tracked, now), StopReason.CLIENT_DISCONNECTED)
     return _exit_status(tracked, now)
+
+
+def _lost_namespace_status(tracked: TrackedTask, now: datetime) -> TaskStatus:
+    """Return a status that gets a service's task replaced, and leaves an interrupted job to its restart policy."""
+    assert tracked.task is not None
+    assert tracked.observed is not None
+    if tracked.task.job_iteration is None:
+        return build_task_status(tracked, TaskState.SHUTDOWN, "its shared namespace has ended", now)
+    if not tracked.observed.stopped_by_daemon:
+        return _exit_status(tracked, now)
+    error = "interrupted, because the service whose namespace it shares has stopped"
+    return build_task_status(tracked, TaskState.FAILED, "failed", now, error)
 
 
 def _was_stopped_unhealthy(tracked: TrackedTask) -> bool:
@@ -462,7 +493,7 @@ def next_action(tracked: TrackedTask) -> TaskActionKind | None:
         return TaskActionKind.REMOVE
     if phase is None and tracked.status.state is TaskState.PREPARING and tracked.dependencies_ready:
         return TaskActionKind.PREPARE
-    if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING:
+    if phase is ContainerPhase.CREATED and tracked.status.state is TaskState.STARTING and not tracked.awaited_service:
         if tracked.has_stale_project_files:
             return TaskActionKind.DELIVER
         return TaskActionKind.RENEW if tracked.has_stale_secrets_or_configs else TaskActionKind.START

@@ -181,7 +181,7 @@ UNSUPPORTED_CASES: dict[str, tuple[Json, str]] = {
     "plugin_spec": ({"TaskTemplate": {"PluginSpec": {"Name": "plugin"}}}, "plugin"),
     "network_attachment_spec": ({"TaskTemplate": {"NetworkAttachmentSpec": {"ContainerID": "id"}}}, "attachment"),
     "local_networks": (container(LocalNetworks=[{"Target": "shared"}]), "development node"),
-    "network_mode": (container(NetworkMode="service:shop_db"), "development node"),
+    "network_mode": (container(NetworkMode="container:db"), "development node"),
     "volumes_from": (container(VolumesFrom=["service:shop_db"]), "development node"),
     "cluster_options": (mount(ClusterOptions={}), "cluster"),
     "configs.runtime": (
@@ -308,6 +308,7 @@ RULE_VIOLATIONS: dict[Rule, list[Json]] = {
         {"Web": [{"Host": HOST, "Also": ["web.blog.internal"]}]},
         {"Labels": {"shoal.web": "web.blog.internal"}},
     ],
+    Rule.NAMESPACE_OWNER: [container(PidMode="host"), container(IpcMode="host")],
     Rule.IMAGE: [container(Image="localhost:5000/blog/web")],
     Rule.CONTAINER_NAME: [container(ContainerName="blog_main")],
     Rule.MOUNT: [mount(Source="blog_data"), mount(Type="image", Source="localhost:5000/blog/web")],

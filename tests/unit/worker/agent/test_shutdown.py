@@ -69,7 +69,14 @@ class FakeNode:
             report_shutdown=lambda: None, wait_for_load_balancers=lambda: asyncio.sleep(self.notice_time)
         )
         shutdown = HostShutdown(
-            containers, quiescer, replicator, self.reporter, lambda _: asyncio.sleep(0), health, self.offer_promises
+            containers,
+            quiescer,
+            replicator,
+            self.reporter,
+            lambda _: asyncio.sleep(0),
+            health,
+            self.offer_promises,
+            containers.stop_for_shutdown,
         )
 
         async def run(loop: asyncio.AbstractEventLoop) -> None:

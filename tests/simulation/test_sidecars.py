@@ -1,0 +1,449 @@
+"""Tests how managers admit, place, move and roll back sidecar groups. The order of starts and stops is the worker's part."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from common.auth.caller import DEPLOY, Caller
+from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
+from common.model import Deployment, Node, Service, ServiceSpec, Task, TaskState
+from common.model.feature_gates import SIDECARS, SUPPORTED_FEATURES
+from common.model.service import Autoscale
+from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
+from common.reasons import Reason
+from manager.loops.updates.rollback import roll_back_service
+from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.plans.plan import DeployPlan, DeployRejected
+from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.services.rerun import start_service
+from manager.state.services.health import assess_health
+from manager.state.tasks.scale import with_replica_count
+from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.specs import task_spec
+from manager.state.vault import Vault
+from manager.state.volumes.repin import plan_repin
+from manager.store.base import PutObject
+from manager.validation.admission import admit_new_service, admit_service_update
+from manager.validation.confinement import confinement_violation
+from manager.validation.version_skew import check_new_manager_features
+from tests.harness.deploy_user import as_deploy_user
+from tests.simulation.cluster import Simulation
+from tests.simulation.project_specs import with_container
+from tests.simulation.shutdowns import edit_node, report_shutdown
+from tests.simulation.volumes import SimulatedVolume
+from tests.simulation.worker import Behavior, Fault
+
+NODES = ("a", "b", "c")
+OLDER_FEATURES = [feature for feature in SUPPORTED_FEATURES if feature != SIDECARS]
+REPLICATED = {"data": {"x-shoal": {"copies": 2, "failover_after": "30s"}}}
+USER = Caller(name="dev", role=DEPLOY, stacks=("shop",))
+Entry = dict[str, Any]
+
+
+def service(image: str = "good", *, node: str = "", deploy: Entry | None = None, **keys: Any) -> Entry:
+    common: Entry = {"labels": {COMPOSE_MODE_LABEL: "true"}, "restart_policy": {"condition": "any"}}
+    if node:
+        common["placement"] = {"constraints": [f"node.hostname{node}"]}
+    return {"image": image, "deploy": common | (deploy or {}), **keys}
+
+
+def sharer(image: str = "good", *, owner: str = "vpn", key: str = "network_mode", **keys: Any) -> Entry:
+    return service(image, **{key: f"service:{owner}", "depends_on": [owner], **keys})
+
+
+class Servers(Simulation):
+    """Runs the stack `shop` on three nodes. The image "broken" crashes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.fails = lambda task: self.image_of(task) == "broken"
+        for node in NODES:
+            self.add_node(node)
+
+    def up(self, volumes: Entry | None = None, stack: str = "shop", **services: Entry) -> DeployPlan:
+        deployment = Deployment(project={"services": services, "volumes": volumes or {}})
+        planned = plan_deploy(self.view, prepare_deployment(stack, deployment), Vault(bytes(32)), ids=self.new_id)
+        self.commit(*planned.changes)
+        self.advance(60)
+        return planned.plan
+
+    def named(self, key: str) -> Service:
+        (found,) = self.view.find(Service, "name", f"shop_{key}")
+        return found
+
+    def image_of(self, task: Task) -> str:
+        return task_spec(self.view, task).container_spec.image.removesuffix(":latest")
+
+    def images(self, *keys: str) -> list[str]:
+        return [self.image_of(task) for key in keys for task in self.running(self.named(key).id)]
+
+    def node_of(self, *keys: str) -> str:
+        """Return the only node on which the services run."""
+        tasks = [self.running(self.named(key).id) for key in keys]
+        assert all(tasks), [self.explain(key) for key in keys]
+        (node,) = {task.node_id for each in tasks for task in each}
+        return node
+
+    def explain(self, key: str) -> str:
+        return assess_health(self.view, self.named(key)).reason
+
+    def change_node(self, id: str, **changes: str) -> None:
+        self.set_node(id, **changes)
+        self.advance(60)
+
+
+def test_chain_and_several_sharers_stay_together_through_drains_and_failures() -> None:
+    cluster = Servers()
+    group = {
+        "vpn": service(),
+        "app": sharer(deploy={"replicas": 2}),
+        "debug": sharer(owner="app2", key="pid"),
+        "app2": sharer(),
+    }
+    cluster.up(**group)
+    visited = [cluster.node_of(*group)]
+    cluster.change_node(visited[0], availability="drain")
+    visited.append(cluster.node_of(*group))
+    cluster.change_node(visited[1], state="down")
+    visited.append(cluster.node_of(*group))
+    assert sorted(visited) == [*NODES]
+
+    cluster.change_node(visited[1], state="ready")
+    cluster.change_leader()
+    cluster.advance(60)
+    assert {task.node_id for task in cluster.view.all(Task) if task.status.state is TaskState.RUNNING} == {visited[2]}
+
+
+def test_sharer_brings_two_running_owners_together() -> None:
+    cluster = Servers()
+    owners = {"vpn": service(), "db": service()}
+    cluster.up(**owners)
+    assert cluster.node_of("vpn") != cluster.node_of("db")
+    cluster.up(**owners, app=sharer(pid="service:db"))
+    assert cluster.node_of("vpn", "db", "app") in NODES
+
+
+def test_group_leaves_a_node_that_shuts_down() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer())
+    before = cluster.node_of("vpn", "app")
+    report_shutdown(cluster, before)
+    cluster.advance(10)
+    assert cluster.node_of("vpn", "app") != before
+
+
+@pytest.mark.parametrize("node", NODES)
+def test_constraint_of_a_sharer_places_and_moves_the_group(node: str) -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer(node=f"=={node}"))
+    assert cluster.node_of("vpn", "app") == node
+    cluster.up(vpn=service(), app=sharer(node=f"!={node}"))
+    assert cluster.node_of("vpn", "app") != node
+    assert cluster.named("app").update_status.state == "completed"
+
+
+def test_group_starts_where_all_reservations_fit() -> None:
+    cluster = Servers()
+    for node in ("a", "c"):
+        resources = cluster.view.get(Node, node).description.resources
+        edit_node(cluster, node, "description", resources=replace(resources, nano_cpus=3 * 10**9))
+    half = {"resources": {"reservations": {"cpus": "2"}}}
+    cluster.up(vpn=service(deploy=half), app=sharer(deploy=half))
+    assert cluster.node_of("vpn", "app") == "b"
+
+
+@pytest.mark.parametrize("holder", NODES)
+def test_running_owner_moves_to_the_host_path_of_a_new_sharer(holder: str) -> None:
+    cluster = Servers()
+    for node in NODES:
+        state = PATH_NON_EMPTY if node == holder else PATH_MISSING
+        edit_node(cluster, node, "description", host_paths={"/srv/media": state})
+    cluster.up(vpn=service())
+    cluster.up(vpn=service(), app=sharer(volumes=["/srv/media:/media:ro"]))
+    assert cluster.node_of("vpn", "app") == holder
+
+
+def test_conflicting_constraints_are_reported() -> None:
+    cluster = Servers()
+    plan = cluster.up(vpn=service(node="==a"), app=sharer(node="==b"))
+    assert "it must run on one node with shop_vpn, but no node satisfies" in str(plan.notes)
+    assert cluster.node_of("vpn") == "a"
+    assert "it runs next to service shop_vpn on node a" in cluster.explain("app")
+    assert "node.hostname==b" in cluster.explain("app")
+
+
+def test_host_path_of_a_sharer_pins_the_group_until_it_is_repinned() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer(volumes=["/srv/downloads:/downloads"]))
+    node = cluster.node_of("vpn", "app")
+    cluster.change_node(node, availability="drain")
+    assert not cluster.images("vpn", "app")
+    assert "host path /srv/downloads" in cluster.explain("vpn")
+    assert "waiting for service shop_vpn" in cluster.explain("app")
+
+    target = next(other for other in NODES if other != node)
+    cluster.commit(*plan_repin(cluster.view, "shop_app", cluster.view.get(Node, target)).changes)
+    cluster.advance(60)
+    assert cluster.node_of("vpn", "app") == target
+
+
+def test_sharer_never_starts_without_its_data() -> None:
+    cluster = Servers()
+    vpn = service(node="==a", volumes=["/srv/keys:/keys"])
+    cluster.up(vpn=vpn, app=service(volumes=["/srv/downloads:/downloads"]))
+    node = cluster.node_of("app")
+    assert node != "a"
+    cluster.up(vpn=vpn, app=sharer(volumes=["/srv/downloads:/downloads"]))
+    assert {task.node_id for task in cluster.tasks(cluster.named("app").id)} <= {node, ""}
+    assert "on node a, but host path /srv/downloads is on" in cluster.named("app").update_status.message
+
+
+def deploy_with_volume(holder: str, **app: Any) -> tuple[Servers, SimulatedVolume]:
+    cluster = Servers()
+    services = {"vpn": service(), "app": sharer(**app)}
+    services[holder]["volumes"] = ["data:/data"]
+    cluster.up(REPLICATED, **services)
+    volume = SimulatedVolume(cluster, "shop_data")
+    replicate(volume)
+    return cluster, volume
+
+
+def replicate(volume: SimulatedVolume) -> None:
+    for _ in range(5):
+        volume.run_round()
+        volume.cluster.advance(2)
+
+
+@pytest.mark.parametrize("holder", ["vpn", "app"])
+def test_group_keeps_running_until_its_volume_has_left_a_drained_node(holder: str) -> None:
+    cluster, volume = deploy_with_volume(holder)
+    node = cluster.node_of("vpn", "app")
+    volume.move_phase = "copying"
+    cluster.set_node(node, availability="drain")
+    replicate(volume)
+    assert cluster.node_of("vpn", "app") == node
+
+    volume.move_phase = SimulatedVolume(cluster).move_phase
+    replicate(volume)
+    assert cluster.node_of("vpn", "app") == volume.placement.primary != node
+
+
+@pytest.mark.parametrize("holder", ["vpn", "app"])
+@pytest.mark.parametrize("excluded", NODES)
+def test_group_fails_over_to_a_node_that_suits_all_members(holder: str, excluded: str) -> None:
+    cluster, volume = deploy_with_volume(holder, node=f"!={excluded}")
+    node = cluster.node_of("vpn", "app")
+    cluster.set_node(node, state="down")
+    cluster.advance(120)
+    assert cluster.node_of("vpn", "app") == volume.placement.primary
+    assert volume.placement.primary not in (node, excluded)
+
+    cluster.change_node(node, state="ready")
+    assert cluster.node_of("vpn", "app") == volume.placement.primary
+
+
+def test_group_waits_for_the_node_with_its_only_copy() -> None:
+    cluster = Servers()
+    cluster.up({"data": {}}, vpn=service(), app=sharer(volumes=["data:/data"]))
+    replicate(SimulatedVolume(cluster, "shop_data"))
+    node = cluster.node_of("vpn", "app")
+    before = {task.id for task in cluster.view.all(Task) if should_task_run(task)}
+    cluster.change_node(node, state="down")
+    assert "volume shop_data is on" in cluster.explain("vpn")
+    cluster.change_node(node, state="ready")
+    assert {task.id for task in cluster.view.all(Task) if should_task_run(task)} == before
+
+
+def test_owner_with_a_port_is_updated_stop_first_on_its_node() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(ports=["80:80"]), app=sharer())
+    node = cluster.node_of("vpn", "app")
+    counts = set()
+
+    def count_owners() -> None:
+        counts.add(sum(task.status.state is TaskState.RUNNING for task in cluster.tasks(cluster.named("vpn").id)))
+
+    cluster.interrupt = count_owners
+    cluster.up(vpn=service("next", ports=["80:80"]), app=sharer())
+    assert counts == {0, 1}
+    assert cluster.images("vpn") == ["next"]
+    assert cluster.node_of("vpn", "app") == node
+
+
+@pytest.mark.parametrize(("owner", "app"), [("broken", "next"), ("next", "broken")])
+def test_failed_update_rolls_back_the_whole_group(owner: str, app: str) -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer(), other=service())
+    cluster.up(vpn=service(owner), app=sharer(app), other=service("next"))
+    cluster.advance(120)  # the exits of a sharer are retried while its owner may be starting
+    assert cluster.images("vpn", "app", "other") == ["good", "good", "next"]
+    assert cluster.node_of("vpn", "app") in NODES
+
+
+def test_rollback_spares_a_member_that_an_earlier_deploy_updated() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer())
+    cluster.up(vpn=service("next"), app=sharer())
+    cluster.up(vpn=service("next"), app=sharer("next"))
+    cluster.commit(*roll_back_service(cluster.view, cluster.named("app")).changes)
+    cluster.advance(60)
+    assert cluster.images("vpn", "app") == ["next", "good"]
+
+
+def test_new_sharer_starts_while_its_owner_waits_for_the_sharers_port() -> None:
+    class PortServers(Servers):
+        def behavior(self, task: Task) -> Behavior:
+            if self.image_of(task) == "routed" and task.status.reason != Reason.PORT_WAIT:
+                return Behavior(fault=Fault(TaskState.STARTING, 0, TaskState.STARTING, "closed", Reason.PORT_WAIT))
+            is_open = self.image_of(task) != "routed" or self.images("app") == ["listening"]
+            return Behavior(start_time=0 if is_open else 1000)
+
+    cluster = PortServers()
+    cluster.up(vpn=service(), app=sharer())
+    cluster.up(vpn=service("routed"), app=sharer("listening"))
+    assert cluster.images("vpn", "app") == ["routed", "listening"]
+
+
+def test_sharer_says_that_its_owner_is_stopped_and_resumes_with_it() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer())
+    node = cluster.node_of("vpn", "app")
+    cluster.commit(PutObject(replace(cluster.named("vpn"), stopped=True)))
+    cluster.change_node(node, availability="drain")
+    assert "waiting for service shop_vpn, whose namespace it shares: that service is stopped" in cluster.explain("app")
+    cluster.commit(*start_service(cluster.view, cluster.named("vpn"), cluster.new_id))
+    cluster.advance(30)
+    assert cluster.node_of("vpn", "app") != node
+
+
+@pytest.mark.parametrize(
+    ("owner", "app", "error"),
+    [
+        ({"replicas": 2}, {}, "shop_vpn must not have more than one replica, because shop_app shares"),
+        ({"mode": "global"}, {}, "must have the mode replicated"),
+        ({"update_config": {"order": "start-first"}}, {}, "must use the stop-first order"),
+        ({"rollback_config": {"order": "start-first"}}, {}, "must use the stop-first order"),
+        ({}, {"mode": "global"}, "shop_app cannot be global"),
+    ],
+)
+def test_deploy_that_breaks_a_rule_is_rejected(owner: Entry, app: Entry, error: str) -> None:
+    with pytest.raises(DeployRejected, match=error):
+        Servers().up(app=sharer(deploy=app), vpn=service(deploy=owner))
+
+
+def test_one_deploy_can_form_or_dissolve_a_group() -> None:
+    cluster = Servers()
+    apart = {"app": service(), "vpn": service(deploy={"replicas": 2})}
+    cluster.up(**apart)
+    cluster.up(app=sharer(), vpn=service())
+    assert cluster.node_of("vpn", "app") in NODES
+    cluster.up(**apart)
+    assert cluster.images("vpn") == ["good", "good"]
+
+
+def test_api_cannot_break_the_rules() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer())
+    cluster.up(stack="blog", db=service())
+    vpn = cluster.named("vpn")
+    in_cycle = with_container(vpn.spec, pid_mode="service:shop_app")
+    rejected: dict[str, ServiceSpec] = {
+        "more than one replica": with_replica_count(vpn.spec, 2),
+        "autoscaled": replace(vpn.spec, autoscale=Autoscale(min=1, max=2, cpu=0.5)),
+        "same stack": replace(vpn.spec, labels={**vpn.spec.labels, STACK_LABEL: "blog"}),
+        "deployed with `shoal up`": replace(vpn.spec, labels={STACK_LABEL: "shop"}),
+        "cycle": in_cycle,
+    }
+    for error, spec in rejected.items():
+        with pytest.raises(InvalidArgument, match=error):
+            admit_service_update(cluster.view, vpn, spec)
+    assert admit_service_update(cluster.view, vpn, with_replica_count(vpn.spec, 0)).spec != vpn.spec
+
+    extra = replace(cluster.named("app").spec, name="shop_extra")
+    for owner in ("blog_db", "shop_missing"):
+        with pytest.raises(NotFound, match=f"{owner}, which is not a service of its stack"):
+            admit_new_service(cluster.view, "id", with_container(extra, network_mode=f"service:{owner}"))
+    with pytest.raises(InvalidArgument, match="development node"):
+        admit_new_service(cluster.view, "id", with_container(extra, network_mode="container:vpn"))
+
+
+def test_older_nodes_get_no_member_and_older_managers_no_group() -> None:
+    cluster = Servers()
+    for node in ("a", "c"):
+        edit_node(cluster, node, "description", features=OLDER_FEATURES)
+    cluster.up(vpn=service(), app=sharer())
+    assert cluster.node_of("vpn", "app") == "b"
+    cluster.change_node("b", availability="drain")
+    assert {task.node_id for task in cluster.view.all(Task)} == {"b", ""}
+    assert "an older release on 2 nodes" in cluster.explain("vpn")
+    with pytest.raises(Conflict, match=r"shared namespaces \(shop\)"):
+        check_new_manager_features(cluster.view, "node a", OLDER_FEATURES)
+
+    engine = replace(cluster.view.get(Node, "a").description.engine, engine_version="0.7.0")
+    edit_node(cluster, "a", "description", engine=engine)
+    edit_node(cluster, "a", "spec", role="manager")
+    with pytest.raises(DeployRejected, match="manager a runs an older release"):
+        cluster.up(stack="blog", vpn=service(), app=sharer())
+
+
+@pytest.mark.parametrize("key", ["network_mode", "ipc", "pid"])
+def test_deploy_user_shares_only_with_services_of_the_stack(key: str) -> None:
+    cluster = Servers()
+    cluster.up(stack="blog", db=service())
+    with as_deploy_user():
+        cluster.up(vpn=service(), app=sharer(key=key))
+        app = cluster.named("app")
+        assert not confinement_violation(cluster.view, app.spec, app.spec.task_template, USER)
+        field = key if key == "network_mode" else f"{key}_mode"
+        with pytest.raises(Forbidden, match="namespaces of service blog_db"):
+            admit_service_update(cluster.view, app, with_container(app.spec, **{field: "service:blog_db"}))
+    assert cluster.node_of("vpn", "app") in NODES
+
+
+ADMIN_SETTINGS = [{"privileged": True}, {"pid": "host"}, {"cap_add": ["NET_ADMIN"]}, {"volumes": ["/:/host:ro"]}]
+
+
+@pytest.mark.parametrize("setting", ADMIN_SETTINGS)
+def test_deploy_user_cannot_reach_an_admins_setting_through_a_group(setting: Entry) -> None:
+    cluster = Servers()
+    services = {"vpn": service(), "tool": sharer(**setting), "app": service(network_mode="service:vpn")}
+    cluster.up(**services)
+    with as_deploy_user():
+        for key in ("vpn", "app"):
+            member = cluster.named(key)
+            assert "shop_tool" in confinement_violation(cluster.view, member.spec, member.spec.task_template, USER)
+            with pytest.raises(Forbidden, match="not allowed to share namespaces with shop_tool"):
+                admit_service_update(cluster.view, member, with_container(member.spec, args=["sh"]))
+        with pytest.raises(Forbidden, match="not allowed to share namespaces with shop_tool"):
+            admit_new_service(cluster.view, "id", replace(cluster.named("app").spec, name="shop_extra"))
+        assert not cluster.up(**services).changed
+
+
+def test_admin_cannot_unknowingly_give_privileges_to_a_users_sharer() -> None:
+    cluster = Servers()
+    with as_deploy_user():
+        cluster.up(vpn=service(), app=sharer(key="pid"))
+    vpn = cluster.named("vpn")
+    with pytest.raises(Conflict, match="shop_app, which a user with the deploy role has configured"):
+        admit_service_update(cluster.view, vpn, with_container(vpn.spec, privileged=True))
+    assert cluster.up(vpn=service(privileged=True), app=sharer(key="pid")).changed
+
+
+@pytest.mark.parametrize(
+    ("logging", "is_linked"),
+    [
+        ({"driver": "syslog", "options": {"syslog-address": "tcp://127.0.0.1:24224"}}, True),
+        ({"driver": "gelf", "options": {"gelf-address": "udp://localhost:24224"}}, True),
+        ({"driver": "fluentd"}, True),
+        ({"driver": "syslog", "options": {"syslog-address": "tcp://127.0.0.1:514"}}, False),
+        ({"driver": "syslog", "options": {"syslog-address": "tcp://logs.internal:24224"}}, False),
+    ],
+)
+def test_service_runs_next_to_its_loopback_log_server(logging: Entry, is_linked: bool) -> None:
+    cluster = Servers()
+    log = service(node="==c", ports=["127.0.0.1:24224:514"])
+    cluster.up(api=service(logging=logging, deploy={"replicas": 3}), log=log)
+    nodes = {task.node_id for task in cluster.running(cluster.named("api").id)}
+    assert nodes == ({"c"} if is_linked else {*NODES})
