@@ -470,7 +470,7 @@ DIFFERENCES = (
         namespace_is_rejoined,
         ("state", "net namespace", "ipc namespace", "pid namespace"),
         "development.md",
-        "restarts whenever that is replaced or restarted",
+        "restarts whenever it is replaced or restarted",
         diverges=True,
     ),
     Difference(
