@@ -12,7 +12,7 @@ from manager.dispatcher.registry_auth import has_registry_credentials
 from manager.dispatcher.standby_selections import StandbySelections
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.images.foreign_images import find_foreign_images
-from manager.state.images.image_waits import find_tasks_awaiting_node
+from manager.state.images.image_waits import find_tasks_awaiting_node, list_awaited_versions
 from manager.state.images.standby import find_standby_services, is_volume_moving_to, standby_group
 from manager.state.tasks.specs import task_template_at_version
 from manager.store.base import StoreView
@@ -39,12 +39,13 @@ def _build_awaited_tasks(view: StoreView, group: str, node_id: str) -> dict[str,
     """Return the standby tasks that a drain waits for, by service ID. They have the desired state READY, and a spec version."""
     tasks: dict[str, Task] = {}
     for waiting in find_tasks_awaiting_node(view, node_id):
-        service = view.get(Service, waiting.service_id)
-        if service is None or waiting.image_wait is None or service.id in tasks or standby_group(service) != group:
-            continue
-        version = waiting.image_wait.spec_version
-        task = _build_standby_task(view, service, task_template_at_version(service, version.index), is_awaited=True)
-        tasks[service.id] = replace(task, desired_state=TaskState.READY, spec_version=version)
+        versions = list_awaited_versions(view, waiting, waiting.image_wait.spec_version) if waiting.image_wait else {}
+        for service_id, version in versions.items():
+            service = view.get(Service, service_id)
+            if service is None or service.id in tasks or standby_group(service) != group:
+                continue
+            task = _build_standby_task(view, service, task_template_at_version(service, version.index), is_awaited=True)
+            tasks[service.id] = replace(task, desired_state=TaskState.READY, spec_version=version)
     return tasks
 
 

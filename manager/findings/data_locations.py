@@ -18,6 +18,7 @@ from manager.state.tasks.slots import should_task_run
 from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, services_sharing_path
 from manager.state.volumes.group_locations import find_task_nodes
 from manager.state.volumes.idle_readers import find_failover_users
+from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import (
     current_slot_pins,
     describe_pinned_data,
@@ -96,7 +97,7 @@ def _lacking_path_findings(view: StoreView, service: Service) -> Iterator[Findin
         return
     for placement in find_service_placements(view, service):
         replicas = [node for id in placement.replicas if (node := view.get(Node, id))]
-        users = find_failover_users(view, placement.spec.name)
+        users = with_sidecar_members(view, find_failover_users(view, placement.spec.name))
         for requirement in find_volume_path_requirements(view, placement.spec.name, users) if replicas else ():
             is_primary_ready = is_node_ready(view, placement.primary)
             lacks_path = requirement.is_known_to_lack_path if is_primary_ready else requirement.find_lacking_path

@@ -13,8 +13,11 @@ from common.model.feature_gates import SIDECARS, SUPPORTED_FEATURES
 from common.model.service import Autoscale
 from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
 from common.reasons import Reason
+from manager.dispatcher.standby_selections import StandbySelections
+from manager.dispatcher.standby_tasks import build_standby_tasks
 from manager.loops.updates.rollback import roll_back_service
 from manager.stacks.deploys.planner import plan_deploy
+from manager.stacks.deploys.side_effects import with_side_effects
 from manager.stacks.plans.plan import DeployPlan, DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.services.rerun import start_service
@@ -65,6 +68,7 @@ class Servers(Simulation):
     def up(self, volumes: Entry | None = None, stack: str = "shop", **services: Entry) -> DeployPlan:
         deployment = Deployment(project={"services": services, "volumes": volumes or {}})
         planned = plan_deploy(self.view, prepare_deployment(stack, deployment), Vault(bytes(32)), ids=self.new_id)
+        planned = with_side_effects(self.view, planned)
         self.commit(*planned.changes)
         self.advance(60)
         return planned.plan
@@ -125,6 +129,23 @@ def test_sharer_brings_two_running_owners_together() -> None:
     assert cluster.node_of("vpn", "db", "app") in NODES
 
 
+def test_drain_waits_for_the_images_of_all_members() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer("other"))
+    before = cluster.node_of("vpn", "app")
+    for node in NODES:
+        edit_node(cluster, node, "description", standby_versions={cluster.named("vpn").id: 1})
+    cluster.change_node(before, availability="drain")
+    assert cluster.node_of("vpn", "app") == before
+
+    (owner,) = cluster.running(cluster.named("vpn").id)
+    (target,) = owner.image_wait.node_ids
+    pulls = build_standby_tasks(cluster.view, "shop", target, StandbySelections(lambda *_: None))
+    edit_node(cluster, target, "description", standby_versions={task.id: task.spec_version.index for task in pulls})
+    cluster.advance(10)
+    assert cluster.node_of("vpn", "app") == target
+
+
 def test_group_leaves_a_node_that_shuts_down() -> None:
     cluster = Servers()
     cluster.up(vpn=service(), app=sharer())
@@ -139,7 +160,8 @@ def test_constraint_of_a_sharer_places_and_moves_the_group(node: str) -> None:
     cluster = Servers()
     cluster.up(vpn=service(), app=sharer(node=f"=={node}"))
     assert cluster.node_of("vpn", "app") == node
-    cluster.up(vpn=service(), app=sharer(node=f"!={node}"))
+    plan = cluster.up(vpn=service(), app=sharer(node=f"!={node}"))
+    assert "service shop_vpn restarts, because it moves to another node with shop_app" in plan.notes
     assert cluster.node_of("vpn", "app") != node
     assert cluster.named("app").update_status.state == "completed"
 
@@ -266,7 +288,8 @@ def test_owner_with_a_port_is_updated_stop_first_on_its_node() -> None:
         counts.add(sum(task.status.state is TaskState.RUNNING for task in cluster.tasks(cluster.named("vpn").id)))
 
     cluster.interrupt = count_owners
-    cluster.up(vpn=service("next", ports=["80:80"]), app=sharer())
+    plan = cluster.up(vpn=service("next", ports=["80:80"]), app=sharer())
+    assert "service shop_app restarts, because it shares a namespace with shop_vpn" in plan.notes
     assert counts == {0, 1}
     assert cluster.images("vpn") == ["next"]
     assert cluster.node_of("vpn", "app") == node

@@ -16,7 +16,12 @@ from common.model.feature_gates import IMAGE_WAITS
 from common.model.task import ImageWait
 from manager.loops.tasks.scheduler import predict_node
 from manager.scheduling.scheduler.usage import NodeLoad, compute_node_load, task_reservation
-from manager.state.images.image_waits import find_tasks_awaiting_node, has_awaited_image
+from manager.state.images.image_waits import (
+    find_pull_error,
+    find_tasks_awaiting_node,
+    has_awaited_images,
+    list_awaited_versions,
+)
 from manager.state.images.standby import lacks_standby_image
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
@@ -36,13 +41,14 @@ class DrainImagePlanner:
         successor = self._build_successor(task, version)
         current = task.image_wait
         awaited = self._find_suitable_nodes(successor, current.node_ids) if current else []
+        versions = list_awaited_versions(self._view, task, version)
 
         for node in awaited:
             narrowed = ImageWait(node_ids=(node.id,), spec_version=version)
-            if has_awaited_image(node, task.service_id, narrowed):
+            if has_awaited_images(node, versions):
                 return None if narrowed == current else narrowed
 
-        have_all_failed = all(task.service_id in node.description.standby_errors for node in awaited)
+        have_all_failed = all(find_pull_error(node, versions) is not None for node in awaited)
         if have_all_failed and (added := self._choose_node(successor, awaited)):
             awaited.append(added)
         return ImageWait(node_ids=tuple(node.id for node in awaited), spec_version=version) if awaited else None

@@ -14,6 +14,7 @@ from manager.scheduling.scheduler.filters import external_volumes
 from manager.scheduling.scheduler.pins import list_volume_anchors
 from manager.scheduling.scheduler.replicas import failover_candidates
 from manager.state.volumes.idle_readers import find_failover_users
+from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import repin_command
 from manager.state.volumes.volumes import (
     desired_placement_spec,
@@ -78,7 +79,8 @@ def _describe_anchor(view: StoreView, placement: VolumePlacement) -> str:
 
 def _describe_external_volume(view: StoreView, volumes: Sequence[VolumePlacement]) -> str:
     primaries = {placement.primary for placement in volumes}
-    services = {service.id: service for p in volumes for service, _ in find_failover_users(view, p.spec.name)}
+    users = [user for placement in volumes for user in find_failover_users(view, placement.spec.name)]
+    services = {service.id: service for service, _ in with_sidecar_members(view, users)}
     for service in services.values():
         for name, node in find_lone_external_volumes(view, service.spec.task_template):
             if node.id in primaries:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import PlannedMove
 from manager.state.lookup import node_name
 from manager.state.services.dependencies import resolve_dependency
+from manager.state.tasks.sidecars import list_other_members, list_sharers
 from manager.state.tasks.slots import current_generation, is_job, should_task_run
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volumes import find_volume_placement, mounted_volume_names, task_mounts_volume
@@ -42,13 +43,18 @@ def with_side_effects(view: StoreView, deploy: PlannedDeploy) -> PlannedDeploy:
     )
     for placement, target in _find_volume_moves(planned, changed):
         moves.append(PlannedMove(volume=placement.spec.name, node=node_name(target)))
-        restarts += _find_volume_users(planned, placement)
+        users = [*_find_volume_users(planned, placement)]
+        restarts += users
+        restarts += (member for user in users for member in _find_member_tasks(planned, user))
 
     notes = [
         f"volume {move.volume} moves to node {move.node}, where its services can run with all their volumes"
         for move in moves
     ]
     listed = {step.name for step in plan.steps if step.restarts or step.action == "remove"}
+    restarts += _find_moved_members(planned, changed)
+    restarted = {task.service_id for task, _ in restarts} | {each.id for each in changed if each.spec.name in listed}
+    restarts += _find_sharer_tasks(planned, restarted)
     task_ids: dict[str, set[str]] = {}
     for task, cause in restarts:
         service = planned.get(Service, task.service_id)
@@ -65,7 +71,8 @@ def with_side_effects(view: StoreView, deploy: PlannedDeploy) -> PlannedDeploy:
 def _find_volume_moves(planned: StoreView, changed: list[Service]) -> Iterator[tuple[VolumePlacement, Node]]:
     """Yield each volume that starts to move, and its target."""
     visited: set[str] = set()
-    for name in sorted({name for service in changed for name in mounted_volume_names(planned, service)}):
+    members = [member for service in changed for member in (service, *list_other_members(planned, service))]
+    for name in sorted({name for service in members for name in mounted_volume_names(planned, service)}):
         placement = find_volume_placement(planned, name)
         if placement is None or placement.retired or placement.id in visited:
             continue
@@ -87,6 +94,35 @@ def _find_evicted_tasks(planned: StoreView, changed: list[Service]) -> Iterator[
             node = planned.get(Node, task.node_id)
             if node and not node_satisfies_placement(node, service.spec.task_template):
                 yield _Restart(task, "its placement excludes a node on which it runs")
+
+
+def _find_member_tasks(planned: StoreView, moved: _Restart) -> Iterator[_Restart]:
+    service = planned.get(Service, moved.task.service_id)
+    for member in list_other_members(planned, service) if service else ():
+        yield from (_Restart(task, moved.cause) for task in _live_tasks(planned, member))
+
+
+def _find_moved_members(planned: StoreView, changed: list[Service]) -> Iterator[_Restart]:
+    """Yield the tasks whose node a changed member of their sidecar group cannot use."""
+    for service in changed:
+        for member in list_other_members(planned, service):
+            for task in _live_tasks(planned, member):
+                node = planned.get(Node, task.node_id)
+                if node and not node_satisfies_placement(node, service.spec.task_template):
+                    yield _Restart(task, f"it moves to another node with {service.spec.name}")
+
+
+def _find_sharer_tasks(planned: StoreView, restarted: Collection[str]) -> Iterator[_Restart]:
+    """Yield the tasks that stop before these services do, directly or through other services."""
+    owners = [owner for id in sorted(restarted) if (owner := planned.get(Service, id))]
+    seen = {*restarted}
+    for owner in owners:  # grows during the loop
+        for sharer in list_sharers(planned, owner):
+            if sharer.id not in seen:
+                seen.add(sharer.id)
+                owners.append(sharer)
+                cause = f"it shares a namespace with {owner.spec.name}"
+                yield from (_Restart(task, cause) for task in _live_tasks(planned, sharer))
 
 
 def _find_dependent_tasks(planned: StoreView, changed: list[Service]) -> Iterator[_Restart]:

@@ -14,7 +14,9 @@ from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task, TaskState, VolumePlacement
 from common.one_off import ONE_OFF_LABEL
 from common.specs.volume_placement import is_global
+from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.specs import is_replaced_version
+from manager.state.volumes.sidecar_volumes import with_sidecar_members
 from manager.state.volumes.slot_pins import is_pinnable, written_local_paths
 from manager.state.volumes.slot_volumes import find_slot_placements
 from manager.state.volumes.volumes import (
@@ -61,7 +63,10 @@ def find_standby_nodes(view: StoreView, group: str) -> set[str]:
 
 
 def find_service_placements(view: StoreView, service: Service) -> list[VolumePlacement]:
-    named = (find_volume_placement(view, name) for name in mounted_volume_names(view, service))
+    """Return the volumes that the service follows: its own, and the named ones of its sidecar group."""
+    members = (service, *list_other_members(view, service))
+    names = {name for member in members for name in mounted_volume_names(view, member)}
+    named = (find_volume_placement(view, name) for name in names)
     return [*filter(None, named), *find_slot_placements(view, service.id)]
 
 
@@ -83,7 +88,7 @@ def is_move_target_pulling(view: StoreView, placement: VolumePlacement) -> bool:
     target = view.get(Node, placement.move_target)
     if target is None or not target.description.standby_pulls:
         return False
-    users = services_pinned_to_volume(view, placement.spec.name)
+    users = with_sidecar_members(view, services_pinned_to_volume(view, placement.spec.name))
     return any(service.id in target.description.standby_pulls for service, _ in users)
 
 
@@ -92,7 +97,7 @@ def find_move_image_error(view: StoreView, placement: VolumePlacement) -> str:
     target = view.get(Node, placement.move_target)
     if target is None or not target.description.standby_errors:
         return ""
-    for service, _ in services_pinned_to_volume(view, placement.spec.name):
+    for service, _ in with_sidecar_members(view, services_pinned_to_volume(view, placement.spec.name)):
         error = target.description.standby_errors.get(service.id)
         if error and _must_keep_running(view, service, placement.primary):
             return error

@@ -102,7 +102,9 @@ class SharedNamespaces:
 
     def _can_join(self, service: str) -> bool:
         owner = self._find_running_owner(service)
-        return owner is not None and (self._is_ready is None or self._is_ready(owner))
+        if owner is None or self._is_ready is None:
+            return owner is not None
+        return self._is_ready(owner) and not self.has_lost_namespace(owner)
 
     def has_lost_namespace(self, container: Container) -> bool:
         """Return whether a namespace of the container has been replaced, or has killed the container by ending."""

@@ -48,6 +48,8 @@ SPEC_WRITERS = {
     "stacks/deploys/planner.py": "changes a scratch view that is never committed",
     "validation/confinement.py": "builds a service to check, which is never committed",
     "validation/slot_pins.py": "builds a service to check, which is never committed",
+    "validation/sidecars.py": "builds a service to check, which is never committed",
+    "state/tasks/sidecars.py": "builds a service with an earlier template, which is never committed",
     "api/serializers.py": "builds responses",
     "store/transaction.py": "replaces a committed spec with an equal one",
 }

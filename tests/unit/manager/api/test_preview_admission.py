@@ -142,6 +142,20 @@ async def test_one_off_on_a_development_node_cannot_join_its_networks(manager: A
     assert "local networks" in message
 
 
+async def test_sidecar_shares_only_within_its_preview(manager: Api, user: Json) -> None:
+    compose = {"deploy": {"labels": {COMPOSE_MODE_LABEL: "true"}}}
+    await deploy_stack(manager, request_for(vpn=compose, web={**compose, "network_mode": "service:vpn"}), PREVIEW)
+    container = find_service(manager).spec.task_template.container_spec
+    assert container.network_mode == f"service:{PREVIEW}_vpn"
+
+    labels = LABELS | {COMPOSE_MODE_LABEL: "true"}
+    for mode in ("service:shop_db", "container:shop-db-1"):
+        spec = make_service_spec(f"{PREVIEW}_spy", Labels=labels) | template({"PidMode": mode})
+        status, message = await manager.expect_error("POST", "/services/create", spec, user | SHOAL)
+        assert status == 403
+        assert mode.partition(":")[2] in message
+
+
 async def test_import_is_refused(manager: Api) -> None:
     _, message = await manager.expect_error(
         "POST", PREVIEW_PATH, request_for(web={}) | {"ImportChoice": IMPORT_PROJECT}

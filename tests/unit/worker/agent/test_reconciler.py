@@ -626,6 +626,26 @@ def test_task_starts_only_when_the_owner_of_its_namespace_runs() -> None:
     assert (harness.kinds, harness.errors["t1"]) == ([TaskActionKind.START], "")
 
 
+def test_start_is_repeated_if_the_owner_stopped_just_before_it() -> None:
+    harness = ReconcilerHarness()
+    harness.assign(task())
+    harness.run(TaskActionKind.PREPARE, observed_container())
+    harness.run(TaskActionKind.START, observed_container(awaited_service="shop_vpn"))
+    assert harness.kinds == []
+    assert "waiting for service shop_vpn to run and be healthy" in harness.errors["t1"]
+
+    harness.observe("t1", observed_container())
+    harness.run(TaskActionKind.START, observed_container(phase=ContainerPhase.RUNNING, health="starting"))
+    assert (harness.states["t1"][-1], harness.errors["t1"]) == (S.STARTING, "")
+
+
+@pytest.mark.parametrize(("is_stopped", "state"), [(True, S.FAILED), (False, S.COMPLETE)])
+def test_job_that_is_stopped_for_its_owner_has_not_completed(is_stopped: bool, state: TaskState) -> None:
+    job = msgspec.structs.replace(task(), job_iteration=Version(index=1))
+    exited = observed_container(phase=ContainerPhase.EXITED, has_lost_namespace=True, stopped_by_daemon=is_stopped)
+    assert next_status(TrackedTask(job, TaskStatus(state=S.RUNNING), exited), NOW).state is state
+
+
 def test_task_that_has_lost_its_namespace_is_replaced_even_if_the_new_owner_exits() -> None:
     harness = ReconcilerHarness()
     harness.start_task()
