@@ -13,6 +13,12 @@ import socket
 import sys
 
 MS_BIND, MNT_DETACH = 4096, 2  # flags of mount(2) and umount2(2)
+DOCKER_FILES = (
+    "/usr/bin/dockerd",
+    "/usr/sbin/dockerd",
+    "/usr/local/bin/dockerd",
+    "/usr/lib/systemd/system/docker.service",
+)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -68,6 +74,9 @@ def set_up_host(name: str, disk: str, disks: str, code: str) -> None:
     if os.path.isdir("/var/lib/docker"):  # the host's daemon must not find this machine's Compose projects
         os.makedirs(f"{disk}/docker", exist_ok=True)
         mount("none", "/var/lib/docker", source=f"{disk}/docker", flags=MS_BIND)
+    for file in DOCKER_FILES:  # nor leave Docker's socket path to this machine's Docker
+        if os.path.isfile(file):
+            mount("none", file, source="/dev/null", flags=MS_BIND)
 
     # Keep the source tree visible even if the host's own mounts hide its path.
     kept = os.open(code, os.O_RDONLY)
