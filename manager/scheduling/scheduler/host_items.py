@@ -132,9 +132,9 @@ def find_item_requirement(view: StoreView, service: Service, slot: int, template
 
 
 def has_host_items(view: StoreView, service: Service, slot: int, node: Node) -> bool:
-    """Return whether the node is known to have what the slot's next task needs, so that a healthy task may leave for it."""
+    """Return whether the node has what the slot's next task needs, as far as is known."""
     requirement = find_item_requirement(view, service, slot, service.spec.task_template)
-    return requirement is None or (requirement.accepts(node) and requirement.is_confirmed_on(node))
+    return requirement is None or requirement.accepts(node)
 
 
 def list_items(view: StoreView, services: Iterable[Service]) -> set[HostItem]:

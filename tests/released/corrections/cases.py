@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
@@ -43,5 +44,6 @@ CORRECTIONS = {
     "second-file-job": Correction("Projects of only jobs", wrong="run run", right="run"),
     "docker-socket": Correction("Docker's socket", wrong="directory", right="socket"),
     "docker-command": Correction("The docker command", wrong="refuses", right="works"),
+    "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }

@@ -23,6 +23,7 @@ from common.model import (
     NodeDescription,
     Secret,
     Service,
+    ServiceSpec,
     Target,
     Task,
     TaskState,
@@ -31,6 +32,7 @@ from common.model import (
     VolumePlacementSpec,
     VolumeState,
 )
+from common.model.feature_gates import HOST_PATH_REPORTS
 from common.model.shared import Mount, VolumeOptions
 from common.model.target import NODES_PREFIX
 from common.protocol.wire import Assignments, assignments_digest
@@ -420,3 +422,16 @@ async def test_every_node_receives_the_read_only_host_paths_while_a_service_moun
 
     await harness.commit(DeleteObject(harness.store.view().get(Service, "site")))
     assert worker.receive_update()[1] == {"host_paths": ["/etc/site"]}
+
+
+async def test_node_of_an_earlier_release_is_asked_for_paths_but_not_for_images(harness: AssignmentsHarness) -> None:
+    worker = harness.worker()
+    mounts = [Mount(type="bind", source="/srv/data", target="/data")]
+    container = ContainerSpec(image="hello", pull_policy="never", mounts=mounts)
+    template = replace(WEB.spec.task_template, container_spec=container)
+    spec = ServiceSpec(name="site", labels={"shoal.as-project": ""}, task_template=template)
+    await harness.commit(PutObject(Service(id="site", spec=spec)))
+    assert worker.receive_update()[0].host_paths == {"/srv/data": False, "image:hello": False}
+
+    older = NodeAssignments("older", SubscriptionIndex(), lambda: None, lambda _: None, features=[HOST_PATH_REPORTS])
+    assert older.take_snapshot(harness.store.view()).host_paths == {"/srv/data": False}

@@ -70,3 +70,27 @@ async def test_hung_path_is_left_out_and_holds_one_thread(monkeypatch: pytest.Mo
     finally:
         responds.set()
     await check_until("/nfs", "/srv")
+
+
+async def test_report_covers_images_and_failed_checks_and_is_sent_when_it_changes() -> None:
+    changes = []
+    reporter = HostPathReporter(lambda path: "", "app:1".__eq__, lambda: changes.append(True))
+    keys = dict.fromkeys(("/unreadable", "image:app:1", "image:app:2"), False)
+    reporter.set_desired(Assignments(host_paths=keys), confirmed=True)
+
+    await reporter.check_paths()
+    await reporter.check_paths()
+
+    description = reporter.describe(NodeDescription())
+    assert description.host_paths == {"image:app:1": PATH_NON_EMPTY, "image:app:2": PATH_MISSING}
+    assert description.unchecked_host_paths == ["/unreadable"]
+    assert len(changes) == 1
+
+
+async def test_read_only_paths_come_first_in_a_full_report(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(host_paths, "MAX_REPORT_SIZE", 30)
+    reporter = HostPathReporter(lambda path: PATH_NON_EMPTY)
+    reporter.set_desired(Assignments(host_paths={"/data": False, "/site": True}), confirmed=True)
+    await reporter.check_paths()
+    description = reporter.describe(NodeDescription())
+    assert [*description.host_paths, *description.unchecked_host_paths] == ["/site"]
