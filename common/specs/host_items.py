@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable
 from enum import IntEnum
 from typing import NamedTuple
 
@@ -53,19 +53,27 @@ class HostItem(NamedTuple):
 def list_host_items(template: TaskSpec, *, has_one_replica: bool) -> list[HostItem]:
     """Return the task's items. A templated path differs for each task, and is skipped."""
     container = template.container_spec or ContainerSpec()
-    items = [HostItem(ItemKind.IMAGE, image) for image in _never_pulled_images(container)]
-    items += [HostItem(ItemKind.DEVICE, path) for path in _device_paths(container)]
+    items = list_container_items(container)
+    items += _never_pulled_images(container, mounted_images(container.mounts))
+    items += _mounted_devices(container)
     if has_one_replica:
         items += [HostItem(ItemKind.WRITABLE_PATH, path) for path in writable_host_paths(template).values()]
     items += [HostItem(ItemKind.READ_ONLY_PATH, path) for path in reported_host_paths(template)]
     return [item for item in dict.fromkeys(items) if "{{" not in item.name]
 
 
-def _never_pulled_images(container: ContainerSpec) -> list[str]:
+def list_container_items(container: ContainerSpec) -> list[HostItem]:
+    """Return the image and the devices, without reading the mounts."""
+    paths = (normalize_host_path(device.path_on_host) for device in container.devices)
+    devices = [HostItem(ItemKind.DEVICE, path) for path in paths if path.startswith("/")]
+    return [*_never_pulled_images(container, (container.image,)), *devices]
+
+
+def _never_pulled_images(container: ContainerSpec, images: Iterable[str]) -> list[HostItem]:
     if container.pull_policy != "never":
         return []
-    images = (container.image, *mounted_images(container.mounts))
-    return [image for image in images if not is_files_image(image) and not _is_deployed_build(image)]
+    local = (image for image in images if not is_files_image(image) and not _is_deployed_build(image))
+    return [HostItem(ItemKind.IMAGE, image) for image in local]
 
 
 def _is_deployed_build(image: str) -> bool:
@@ -73,11 +81,7 @@ def _is_deployed_build(image: str) -> bool:
     return image.startswith("localhost:") and "@" in image
 
 
-def _device_paths(container: ContainerSpec) -> Iterator[str]:
-    """Yield the mapped devices, and those that are bind-mounted, as is common for privileged containers."""
-    for device in container.devices:
-        if device.path_on_host.startswith("/"):
-            yield normalize_host_path(device.path_on_host)
-    for path in map(mount_host_path, container.mounts):
-        if path.startswith("/dev/") and not can_hold_data(path):
-            yield path
+def _mounted_devices(container: ContainerSpec) -> list[HostItem]:
+    """Return the devices that are bind-mounted, as is common for privileged containers."""
+    paths = map(mount_host_path, container.mounts)
+    return [HostItem(ItemKind.DEVICE, path) for path in paths if path.startswith("/dev/") and not can_hold_data(path)]

@@ -17,7 +17,7 @@ from common.model import EPOCH, Node, Service, Task, TaskState, VolumePlacement,
 from common.model.volume_placement import MOVE_BLOCKED
 from manager.scheduling.scheduler.balance import has_local_data, is_task_pinned
 from manager.scheduling.scheduler.filters import is_schedulable, node_filters_for_task
-from manager.scheduling.scheduler.host_items import has_host_items
+from manager.scheduling.scheduler.host_items import find_item_requirement, has_host_items
 from manager.scheduling.scheduler.replicas import (
     can_be_primary,
     can_host_volumes,
@@ -79,7 +79,11 @@ def must_evacuate_task(view: StoreView, service: Service, task: Task) -> bool:
     tasks = [(service, task), *_find_member_tasks(view, service)]
     if not all(_can_task_leave(view, *each) for each in tasks):
         return False
-    return any(_can_run_tasks(view, node, tasks) for node in view.all(Node))
+
+    found = (find_item_requirement(view, user, own.slot, user.spec.task_template) for user, own in tasks)
+    requirements = [requirement for requirement in found if requirement]
+    nodes = (node for node in view.all(Node) if all(each.accepts(node) for each in requirements))
+    return any(_can_run_tasks(view, node, tasks) for node in nodes)
 
 
 def _find_member_tasks(view: StoreView, service: Service) -> list[ServiceTask]:
@@ -140,7 +144,7 @@ def _may_save_data_on_stop(view: StoreView, service: Service, task: Task) -> boo
 def _can_run_tasks(view: StoreView, node: Node, tasks: Sequence[ServiceTask]) -> bool:
     load = compute_node_load(view, node)
     for service, task in tasks:
-        if not can_get_standby_image(node, service.id) or not has_host_items(view, service, task.slot, node):
+        if not can_get_standby_image(node, service.id):
             return False
         template = service.spec.task_template
         if not all(each.accepts_node(load) for each in node_filters_for_task(task, template)):
@@ -161,7 +165,9 @@ def select_evacuation_target(view: StoreView, group: Sequence[VolumePlacement]) 
 
     first, *others = (_find_receivers(view, placement) for placement in group)
     for node in first:
-        if all(node in nodes for nodes in others) and _can_run_tasks(view, node, users):
+        if not all(node in nodes for nodes in others) or not _can_run_tasks(view, node, users):
+            continue
+        if all(has_host_items(view, service, task.slot, node) for service, task in users):
             return node.id
     return ""
 

@@ -18,10 +18,11 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import NamedTuple
 
+from common.compose.runtime_policy import runtime_policy
 from common.model import Node, Service, SlotPin, Task, TaskSpec
 from common.model.feature_gates import HOST_ITEM_REPORTS, HOST_PATH_REPORTS
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
-from common.specs.host_items import HostItem, ItemKind
+from common.specs.host_items import HostItem, ItemKind, list_container_items
 from manager.scheduling.scheduler.filters import ExternalVolumeFilter, external_volumes, node_satisfies_placement
 from manager.scheduling.scheduler.read_only_paths import PathRequirement, find_path_requirement
 from manager.scheduling.scheduler.usage import NodeLoad
@@ -141,6 +142,14 @@ def list_items(view: StoreView, services: Iterable[Service]) -> set[HostItem]:
     """Return the items of those services that have tasks to run."""
     active = (service for service in services if desired_replicas(service.spec.mode))
     return {item for service in active for item in _list_local_items(view, service, service.spec.task_template)}
+
+
+def list_start_items(service: Service) -> list[HostItem]:
+    """Return the image and the devices without which the service's tasks cannot start."""
+    container = service.spec.task_template.container_spec
+    if container is None or not runtime_policy(service.spec.labels).is_deployed_with_project:
+        return []
+    return [item for item in list_container_items(container) if item.name not in service.image_copies]
 
 
 def count_missing_items(node: Node, items: Iterable[HostItem]) -> int:

@@ -13,10 +13,10 @@ from datetime import datetime, timedelta
 from common.model import EPOCH, Node, Service, Task, VolumePlacement, VolumeState
 from common.model.feature_gates import SLOT_VOLUME_MOVES
 from common.model.shared import Mount
-from common.specs.host_items import HostItem, ItemKind
+from common.specs.host_items import HostItem
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
-from manager.scheduling.scheduler.host_items import count_missing_items, list_items
+from manager.scheduling.scheduler.host_items import count_missing_items, list_start_items
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements, has_read_only_paths
@@ -218,7 +218,7 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
 def _list_user_items(view: StoreView, group: Iterable[VolumePlacement]) -> list[HostItem]:
     """Return the images and devices without which the users of these volumes cannot start."""
     users = (service for placement in group for service, _ in services_pinned_to_volume(view, placement.spec.name))
-    return [item for item in list_items(view, users) if item.kind in (ItemKind.IMAGE, ItemKind.DEVICE)]
+    return [*{item for service in users for item in list_start_items(service)}]
 
 
 def _is_drained(view: StoreView, node_id: str) -> bool:
