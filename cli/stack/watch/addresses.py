@@ -36,7 +36,7 @@ def print_service_addresses(
         by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
         if any(service.get("URLs") for name, service in services.items() if name in names):
             _wait_for_routes(node.client)
-        print_data_locations(node.client, stack, is_only_node=node.is_only_node)
+        print_data_locations(node, stack)
 
     width = max(map(len, by_name), default=0)
     for name, addresses in by_name.items():

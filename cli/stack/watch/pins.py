@@ -9,6 +9,7 @@ from cli.api.client import DaemonClient
 from cli.api.errors import ApiError
 from cli.api.urls import object_path
 from cli.escape import echo, escape_control_chars
+from cli.stack.deployed.node import DeployTargetNode
 from common.text.addresses import join_host_port
 from common.text.name_lists import format_name_list
 
@@ -20,15 +21,16 @@ _MAX_LISTED_NODES = 5
 _MAX_LISTED_PATHS = 3
 
 
-def print_data_locations(client: DaemonClient, stack: str, *, is_only_node: bool) -> None:
+def print_data_locations(node: DeployTargetNode, stack: str) -> None:
     """Print the note and the warnings that need running tasks, such as those about the volumes that images declare."""
     try:
-        listing: PinListingJson = client.get(PINS_PATH, stack=stack)
+        listing: PinListingJson = node.client.get(PINS_PATH, stack=stack)
     except ApiError as error:
         if error.status not in (403, 404):  # older releases lack this endpoint
             raise
         return
-    if not is_only_node and (host_data := listing.get("HostData")):
+    host_data = listing.get("HostData")
+    if host_data and not node.is_only_node:
         echo(f"Note: {escape_control_chars(describe_host_data(stack, host_data))}", err=True)
     for warning in listing["Warnings"]:
         echo(f"WARNING: {escape_control_chars(warning)}", err=True)
