@@ -7,6 +7,7 @@ while it ran. Such a job runs again only in these cases:
 2. The command's files enable it.
 3. The command has no files, the last deploy of the job's project enabled it, and that project has a running service.
    A service that the command starts counts as running, and so does an enabled one that has a published port or a route.
+   To start or restart a stack that has only one project is to request that project, so it needs no running service.
 4. A named or enabled service needs it, directly or through other services.
 
 Any other service starts as the command requests, with one exception:
@@ -58,12 +59,14 @@ class RerunRequest(NamedTuple):
     - `covered`: the services that it would start, restart or update.
     - `enabled`: the services that its files enable, or None if it has no files.
     - `is_deploy`: a deploy records the jobs that it skips, and no service waits for those.
+    - `has_one_project`: the stack has no second project, not even one that `down` has removed since the last deploy.
     """
 
     covered: frozenset[str]
     named: frozenset[str] = frozenset()
     enabled: frozenset[str] | None = None
     is_deploy: bool = False
+    has_one_project: bool = False
 
 
 def find_skipped_jobs(request: RerunRequest, services: Sequence[ServiceRunFacts]) -> dict[str, SkipReason]:
@@ -92,10 +95,13 @@ def _is_ended_job(service: ServiceRunFacts) -> bool:
 
 
 def _find_enabled_in_running_projects(request: RerunRequest, services: Sequence[ServiceRunFacts]) -> frozenset[str]:
+    enabled = [service for service in services if service.was_enabled]
+    if request.has_one_project and not request.is_deploy:
+        return frozenset(service.key for service in enabled)
+
     running = {service.key for service in services if _counts_as_running(request, service)}
     if not running:
         return frozenset()
-    enabled = (service for service in services if service.was_enabled)
     return frozenset(each.key for each in enabled if each.project is None or not running.isdisjoint(each.project))
 
 

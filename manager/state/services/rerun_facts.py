@@ -62,7 +62,7 @@ def decide_reruns(
         )
         for key, service in services.items()
     ]
-    return find_skipped_jobs(request, facts)
+    return find_skipped_jobs(request._replace(has_one_project=len(groups) <= 1), facts)
 
 
 def is_rerun_prevented(view: StoreView, service: Service) -> bool:

@@ -45,5 +45,6 @@ CORRECTIONS = {
     "docker-socket": Correction("Docker's socket", wrong="directory", right="socket"),
     "docker-command": Correction("The docker command", wrong="refuses", right="works"),
     "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
+    "lost-client": Correction("Interrupted one-off commands", wrong="lost", right="halfway"),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }

@@ -110,15 +110,19 @@ def test_stopped_stack_starts_with_the_jobs_of_its_servers_project(shop: Checkou
     assert list_started(shop, "compose -p shop start") == {"web", "migrate", "warm"}
 
 
-def test_stack_of_one_job_reruns_it_only_by_name_or_with_its_file(laptop: Checkout) -> None:
-    laptop.write({"compose.yaml": "services: {report: {image: migrate}}"})
+def test_stack_of_one_job_reruns_it_on_restart_but_not_for_a_variable(laptop: Checkout) -> None:
+    laptop.write({"compose.yaml": f"services: {{report: {{image: migrate, {KEY}}}}}"})
+    laptop.shoal("env set KEY=first")
     run(laptop, "up -d")
-    assert "not running report again: no service that was deployed with it is running" in run(
-        laptop, "compose -p shop restart"
-    )
-    assert list_started(laptop, "compose -p shop restart") == set()
-    assert list_started(laptop, "compose -p shop restart report") == {"report"}
-    assert list_started(laptop, "restart") == {"report"}
+    assert list_started(laptop, "compose -p shop restart") == {"report"}
+    assert list_started(laptop, "env set KEY=second --apply") == set()
+    assert list_started(laptop, "compose -p shop start") == {"report"}
+
+
+def test_second_projects_job_stays_finished_after_the_first_is_removed(shop: Checkout) -> None:
+    run(shop, "up -d -f seed.yaml")
+    run(shop, "down")
+    assert "not running seed again: no service that was deployed" in run(shop, "compose -p shop restart")
 
 
 def test_exposed_server_without_a_restart_policy_starts_with_its_stack(laptop: Checkout) -> None:
