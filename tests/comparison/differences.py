@@ -113,6 +113,15 @@ def port_is_taken_over(check: Check, node: NodeHistory) -> bool:
     return check.aspect == "exit code" or check.service in node.command.selected | node.command.dependencies
 
 
+def stopped_port_holder_is_replaced(check: Check, node: NodeHistory) -> bool:
+    command = node.command
+    if command.verb != "up" or command.named or not command.is_undeclared(check.service):
+        return False
+    published = {port for service in command.selected for port in node.now.ports.get(service, ())}
+    has_lost_port = not published.isdisjoint(node.before.ports.get(check.service, ()))
+    return has_lost_port and check.shoal == "absent" and check.service not in node.before.running
+
+
 def orphan_can_be_named(check: Check, node: NodeHistory) -> bool:
     orphans = (node.command.named & node.before.services) - node.command.defined
     if not orphans or node.command.verb == "up" or node.result.code:
@@ -286,6 +295,12 @@ def finished_job_is_not_rerun(check: Check, node: NodeHistory) -> bool:
     return node.command.is_start_without_files
 
 
+def apply_skips_job(check: Check, node: NodeHistory) -> bool:
+    """Compose has run the job, because a node is allowed to. A node has to only if the last deploy certainly enabled it."""
+    job = f"{node.command.project}_{RESTORE_JOB}"
+    return node.command.verb == "apply" and (job in node.before.stopped or job not in node.just_enabled)
+
+
 def namespace_is_rejoined(check: Check, node: NodeHistory) -> bool:
     """Docker leaves the container in the former namespace, or stopped if that was a PID namespace."""
     if check.aspect == "state":
@@ -414,6 +429,14 @@ DIFFERENCES = (
         ("state",),
         "service-selection.md",
         "It is **canceled** if it has no restart policy",
+        diverges=True,
+    ),
+    Difference(apply_skips_job, ("intact data",), "variables.md", "Applying does not start a stopped service"),
+    Difference(
+        stopped_port_holder_is_replaced,
+        ("state",),
+        "service-selection.md",
+        "`up` replaces a service whose published port or route it takes over",
         diverges=True,
     ),
     Difference(port_clash_changes_nothing, ("exit code", "state"), "stacks.md", "because a port is in use"),

@@ -52,6 +52,7 @@ class Observation:
     dependencies: dict[str, set[str]] = field(default_factory=dict)  # as deployed; only for Shoal
     pid_sharers: set[str] = field(default_factory=set)  # likewise
     namespace_owners: dict[str, set[str]] = field(default_factory=dict)  # likewise
+    stopped: set[str] = field(default_factory=set)  # by a command, unlike those that have exited; likewise
     restartable: set[str] = field(default_factory=set)  # the services with a restart policy; likewise
 
     # Only for Swarm steps
@@ -269,6 +270,8 @@ class ShoalTarget(Target):
             observation.ports[spec["Name"]] = tuple(sorted(port["PublishedPort"] for port in ports))
             if (spec["TaskTemplate"].get("RestartPolicy") or {}).get("Condition") != "none":
                 observation.restartable.add(spec["Name"])
+            if service.get("Stopped"):
+                observation.stopped.add(spec["Name"])
             if container.get("PidMode"):
                 observation.pid_sharers.add(spec["Name"])
             modes = filter(None, map(container.get, ("NetworkMode", "IpcMode", "PidMode")))

@@ -89,3 +89,16 @@ def test_strict_stack_loses_only_orphans_and_inactive_services(
 
 def test_removal_that_strict_would_prevent_needs_a_warning() -> None:
     assert not is_removal_of_db_accepted("copy web", f"-f {SECOND_FILE} up", is_strict=False, output="db")
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_strict_stack_gives_away_only_the_port_of_a_stopped_service(is_running: bool) -> None:
+    project = Project("s", "shop")
+    node = NodeHistory("server", is_strict=True, deploys=parse_command(project, ["up"]).deploys)
+    node.before = Observation({"s-shop_web"}, {"s-shop_web": []} if is_running else {}, ports={"s-shop_web": (80,)})
+    node.docker_now = node.before
+    node.now = Observation({"s-shop_monitor"}, ports={"s-shop_monitor": (80,)})
+    node.begin_step(parse_command(project, ["-f", SECOND_FILE, "up"]), Result(), Result(output="web"))
+
+    removal = Check("state", node.before.describe_state("s-shop_web"), "absent", "s-shop_web")
+    assert bool(find_difference(removal, node)) != is_running
