@@ -7,7 +7,8 @@ while it ran. Such a job runs again only in these cases:
 2. The command's files enable it.
 3. The command has no files, the last deploy of the job's project enabled it, and that project has a running service.
    A service that the command starts counts as running, and so does an enabled one that has a published port or a route.
-   To start or restart a stack that has only one project is to request that project, so it needs no running service.
+   To start or restart a stack is to request its main project, so that needs no running service. In a deploy, an enabled service
+   of the main project also counts as running if it has failed or was stopped while it ran, because the deploy may be its fix.
 4. A named or enabled service needs it, directly or through other services.
 
 Any other service starts as the command requests, with one exception:
@@ -28,7 +29,11 @@ class RunState(Enum):
     RUNNING = auto()  # or about to run, as a scheduled job is
     STOPPED = auto()  # but neither finished nor canceled
     FINISHED = auto()
+    FAILED = auto()  # finished, with an error
     CANCELED = auto()
+
+
+ENDED_STATES = (RunState.FINISHED, RunState.FAILED, RunState.CANCELED)
 
 
 class SkipReason(Enum):
@@ -42,6 +47,7 @@ class ServiceRunFacts(NamedTuple):
 
     - `was_enabled`: whether the last deploy of its project enabled it, or None if that deploy recorded no profiles.
     - `project`: the services of its project. None stands for the whole stack.
+    - `is_in_main_project`: see manager/state/main_project.py.
     - `needs`: the dependencies that have to run for its new tasks.
     """
 
@@ -49,6 +55,7 @@ class ServiceRunFacts(NamedTuple):
     state: RunState
     was_enabled: bool | None = True
     project: frozenset[str] | None = None
+    is_in_main_project: bool = False
     is_exposed: bool = False
     needs: frozenset[str] = frozenset()
 
@@ -59,14 +66,12 @@ class RerunRequest(NamedTuple):
     - `covered`: the services that it would start, restart or update.
     - `enabled`: the services that its files enable, or None if it has no files.
     - `is_deploy`: a deploy records the jobs that it skips, and no service waits for those.
-    - `has_one_project`: the stack has no second project, not even one that `down` has removed since the last deploy.
     """
 
     covered: frozenset[str]
     named: frozenset[str] = frozenset()
     enabled: frozenset[str] | None = None
     is_deploy: bool = False
-    has_one_project: bool = False
 
 
 def find_skipped_jobs(request: RerunRequest, services: Sequence[ServiceRunFacts]) -> dict[str, SkipReason]:
@@ -78,7 +83,7 @@ def find_skipped_jobs(request: RerunRequest, services: Sequence[ServiceRunFacts]
     allowed = _with_needed(request.named | enabled, covered)
 
     optional = [service for service in covered.values() if service.key not in allowed]
-    jobs = {service.key: _choose_reason(request, service) for service in optional if _is_ended_job(service)}
+    jobs = {service.key: _choose_reason(request, service) for service in optional if service.state in ENDED_STATES}
     if request.is_deploy:
         return jobs
 
@@ -90,23 +95,24 @@ def find_skipped_jobs(request: RerunRequest, services: Sequence[ServiceRunFacts]
     return jobs | waiting
 
 
-def _is_ended_job(service: ServiceRunFacts) -> bool:
-    return service.state in (RunState.FINISHED, RunState.CANCELED)
-
-
 def _find_enabled_in_running_projects(request: RerunRequest, services: Sequence[ServiceRunFacts]) -> frozenset[str]:
-    enabled = [service for service in services if service.was_enabled]
-    if request.has_one_project and not request.is_deploy:
-        return frozenset(service.key for service in enabled)
-
     running = {service.key for service in services if _counts_as_running(request, service)}
-    if not running:
-        return frozenset()
-    return frozenset(each.key for each in enabled if each.project is None or not running.isdisjoint(each.project))
+    enabled = (service for service in services if service.was_enabled)
+    return frozenset(service.key for service in enabled if _is_project_active(request, service, running))
+
+
+def _is_project_active(request: RerunRequest, service: ServiceRunFacts, running: set[str]) -> bool:
+    if service.is_in_main_project and not request.is_deploy:
+        return True
+    if service.project is None:
+        return bool(running)
+    return not running.isdisjoint(service.project)
 
 
 def _counts_as_running(request: RerunRequest, service: ServiceRunFacts) -> bool:
     if service.state is RunState.RUNNING:
+        return True
+    if service.is_in_main_project and service.was_enabled and service.state is not RunState.FINISHED:
         return True
     if service.key not in request.covered:
         return False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 
 from common.compose.service_names import compose_service_key
 from common.model import Service, Stack
@@ -10,11 +10,12 @@ from common.model.service import STOPPED_AS_CANCELED, STOPPED_AS_FINISHED, Depen
 from common.model.stack import StackProject
 from common.one_off import ONE_OFF_LABEL
 from manager.state.lookup import stack_name_of
+from manager.state.main_project import is_main_project
 from manager.state.progress_lookup import find_service_stack, is_skipped_migration
 from manager.state.services.dependencies import is_blocked_by_stopped, resolve_dependency
 from manager.state.services.policy import is_exposed
 from manager.state.services.rerun_decision import RerunRequest, RunState, ServiceRunFacts, SkipReason, find_skipped_jobs
-from manager.state.tasks.finished import has_exited
+from manager.state.tasks.finished import has_exited, has_failed_slot
 from manager.state.tasks.slots import awaits_dependencies, desired_replicas, restart_policy
 from manager.store.base import StoreView
 
@@ -26,8 +27,10 @@ def service_key(service: Service) -> str:
 def read_run_state(view: StoreView, service: Service) -> RunState:
     if service.stopped and service.stop_cause == STOPPED_AS_FINISHED:
         return RunState.FINISHED
-    if has_exited(view, service) or is_skipped_migration(view, service):
+    if is_skipped_migration(view, service):
         return RunState.FINISHED
+    if has_exited(view, service):
+        return RunState.FAILED if has_failed_slot(view, service) else RunState.FINISHED
     if not service.stopped:
         return RunState.RUNNING
 
@@ -38,7 +41,7 @@ def read_run_state(view: StoreView, service: Service) -> RunState:
 
 
 def decide_reruns(
-    view: StoreView, stack: str, request: RerunRequest, projects: Iterable[StackProject]
+    view: StoreView, stack: str, request: RerunRequest, projects: Collection[StackProject]
 ) -> dict[str, SkipReason]:
     """Return the covered services that must not start, by compose key."""
     if request.covered <= request.named.union(request.enabled or ()):
@@ -50,6 +53,7 @@ def decide_reruns(
     enabled = _read_last_enabled(record, services, states)
     groups = [frozenset(project.services) for project in projects]
     project_of = {key: group for group in groups for key in group}
+    recorded = {key: project for project in projects for key in project.services}
 
     facts = [
         ServiceRunFacts(
@@ -57,12 +61,13 @@ def decide_reruns(
             state=states[key],
             was_enabled=enabled[key],
             project=project_of.get(key),
+            is_in_main_project=is_main_project(recorded.get(key), projects),
             is_exposed=is_exposed(service.spec),
             needs=_find_needed(view, service, states, is_deploy=request.is_deploy),
         )
         for key, service in services.items()
     ]
-    return find_skipped_jobs(request._replace(has_one_project=len(groups) <= 1), facts)
+    return find_skipped_jobs(request, facts)
 
 
 def is_rerun_prevented(view: StoreView, service: Service) -> bool:
@@ -101,7 +106,7 @@ def _read_last_enabled(
 
 
 def _is_server(service: Service, state: RunState) -> bool:
-    if state is RunState.CANCELED:
+    if state in (RunState.CANCELED, RunState.FAILED):
         return is_exposed(service.spec)
     return state is not RunState.FINISHED
 

@@ -1,7 +1,7 @@
 """Recognizes a failed job that does not concern a stack's application, such as a test that was run from another compose file.
 
-A stack's *main project* is the one that was read from default files. If all were read from named files, it is each project that has
-not ended, provided that there is one. Any other project is *secondary*.
+Each project except the main one (manager/state/main_project.py) is *secondary*. In a stack without a main project, only those that
+have ended are, provided that another one has not.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from common.compose.service_names import cluster_service_name, compose_service_key
 from common.model import Service, Stack
 from common.model.stack import StackProject
+from manager.state.main_project import is_main_project
 from manager.state.progress_lookup import find_service_stack
 from manager.state.services.health import FAILED, assess_health
 from manager.state.services.policy import serves_requests
@@ -38,9 +39,9 @@ def has_failed_for_good(view: StoreView, service: Service) -> bool:
 def _is_in_secondary_project(view: StoreView, stack: Stack, service: Service) -> bool:
     key = compose_service_key(service.spec.name, service.spec.labels)
     own = next((project for project in stack.projects if key in project.services), None)
-    if own is None or not own.has_named_files:
+    if own is None or is_main_project(own, stack.projects):
         return False
-    if not all(project.has_named_files for project in stack.projects):
+    if any(is_main_project(project, stack.projects) for project in stack.projects):
         return True
     return _has_ended(view, stack, own) and not all(_has_ended(view, stack, project) for project in stack.projects)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from common.model import Service, Task, Version
+from common.model import Service, Task, TaskState, Version
 from common.reasons import Reason
 from manager.state.tasks.slots import group_by_slot, is_slot_finished
 from manager.state.tasks.specs import task_spec
@@ -28,6 +28,11 @@ def has_exited(view: StoreView, service: Service) -> bool:
         return False
     slots = group_by_slot(view.find(Task, "service", service.id)).values()
     return bool(slots) and all(_has_slot_exited(service, tasks) for tasks in slots)
+
+
+def has_failed_slot(view: StoreView, service: Service) -> bool:
+    slots = group_by_slot(view.find(Task, "service", service.id)).values()
+    return any(tasks[-1].status.state in (TaskState.FAILED, TaskState.REJECTED) for tasks in slots)
 
 
 def _has_slot_exited(service: Service, tasks: list[Task]) -> bool:

@@ -215,3 +215,33 @@ def test_start_on_a_development_node_skips_an_optional_finished_dependency(lapto
     run(laptop, "compose stop")
     with patch("cli.commands.compose.services.is_development_node", return_value=True):
         assert list_started(laptop, "compose start web") == {"web"}
+
+
+@pytest.mark.parametrize("stop", ["compose stop db", "compose stop"])
+def test_main_project_starts_without_a_running_service(laptop: Checkout, stop: str) -> None:
+    laptop.write({"compose.yaml": "services: {db: {image: db}}", "seed.yaml": SECOND_FILE})
+    laptop.shoal("env set KEY=first")
+    run(laptop, "up -d")
+    run(laptop, "up -d -f seed.yaml")
+    run(laptop, stop)
+    assert list_started(laptop, "compose -p shop start") == {"db"}
+
+
+def test_rollback_restarts_a_crashed_server_without_a_restart_policy(laptop: Checkout) -> None:
+    for image, code in (("app", 0), ("crash", 1)):
+        bot = f"{{image: {image}, deploy: {{update_config: {{failure_action: pause}}}}}}"
+        laptop.write({"compose.yaml": f"services: {{bot: {bot}}}"})
+        laptop.shoal("up --wait", code)
+    assert list_started(laptop, "rollback") == {"bot"}
+    assert not laptop.service("bot").get("Stopped")
+
+
+def test_applied_variable_retries_only_the_main_projects_failed_service(laptop: Checkout) -> None:
+    bot = f"services: {{bot: {{image: crash, {KEY}}}}}"
+    laptop.write({"compose.yaml": bot, "seed.yaml": SECOND_FILE.replace("migrate", "crash")})
+    laptop.shoal("env set KEY=first")
+    laptop.shoal("up --wait", 1)
+    laptop.shoal("up --wait -f seed.yaml", 1)
+    laptop.shoal("env set KEY=second --apply", 1)  # it crashes again
+    assert not laptop.service("bot").get("Stopped")
+    assert laptop.service("seed").get("Stopped")
