@@ -64,6 +64,13 @@ class SeparateFiles:
         declared = get_file_version(self._declared, section, key)
         return next(filter(declared.is_same, versions), versions[0])
 
+    def with_unchanged_files(self, separated: Deployment) -> Deployment:
+        """Return the deployment with the current version of each file that its service has had since the target."""
+        for use in self._uses:
+            if use in self._mounted and self._mounted[use].is_same(self._earlier[use]):
+                separated = with_file_version(separated, use.section, _separate_key(use), self._mounted[use])
+        return separated
+
     def find_changed(self, files: ServiceFiles) -> set[str]:
         """Return the files, such as "secrets.NAME", whose content changes for a service."""
         kept = files.keys() & self._mounted.keys()

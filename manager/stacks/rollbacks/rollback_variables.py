@@ -90,6 +90,7 @@ class RollbackVariables:
         if len(later) > 1:
             return False
         rotated = with_rotated_values(self._target, self._current, self._deployed)
+        rotated = self._separate.with_unchanged_files(rotated)  # the deploy may have left some services alone
         is_same_project = with_current_key_names(rotated.project) == with_current_key_names(self._current.project)
         return is_same_project and rotated.contents == self._current.contents
 
@@ -149,8 +150,8 @@ class RollbackVariables:
         """A variable that was set again since it was deployed keeps its value."""
         restored = {**self._stored}
         keys = {plain_key(key): key for key in restored}
-        earlier = _collect(self._target, find_used_values)
-        for name in find_differences(_collect(self._target, find_stored_values), self._deployed):
+        earlier = self._collect_earlier(find_used_values)
+        for name in find_differences(self._collect_earlier(find_stored_values), self._deployed):
             key = keys.get(name, name)
             if restored.get(key) not in (self._deployed.get(name), None):
                 continue
@@ -159,6 +160,14 @@ class RollbackVariables:
             else:
                 restored.pop(key, None)
         return with_restorable_values(self._view, self._stack.spec.name, restored, self._deployed_at, self._vault)
+
+    def _collect_earlier(self, find: Callable[[VariableTemplate], dict[str, str]]) -> dict[str, str]:
+        """Return the target's values. One that has changed since outranks that of a service which deploys have left alone."""
+        values = _collect(self._target, find)
+        for where, template in self._target.templates.items():
+            current = find(self._current.templates.get(where, template))
+            values |= {key: value for key, value in find(template).items() if current.get(key) != value}
+        return values
 
 
 def with_restored_values(plan: DeployPlan, names: list[str]) -> DeployPlan:

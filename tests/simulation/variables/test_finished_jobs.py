@@ -245,3 +245,21 @@ def test_applied_variable_retries_only_the_main_projects_failed_service(laptop: 
     laptop.shoal("env set KEY=second --apply", 1)  # it crashes again
     assert not laptop.service("bot").get("Stopped")
     assert laptop.service("seed").get("Stopped")
+
+
+@pytest.mark.parametrize("values", [["good"], ["first", "good"]])
+def test_rollback_undoes_a_secrets_value_that_an_inactive_job_shares(laptop: Checkout, values: list[str]) -> None:
+    app = "app: {image: app, restart: always, secrets: [key]}"
+    restore = "restore: {image: migrate, profiles: [tools], secrets: [key]}"
+    laptop.write({"compose.yaml": f"services: {{{app}, {restore}}}\nsecrets: {{key: {{environment: KEY}}}}"})
+    laptop.shoal(f"env set KEY={values[0]}")
+    run(laptop, "up -d app restore")
+    job_secrets = laptop.container("restore")["Secrets"]
+    for value in (*values, "bad"):
+        laptop.shoal(f"env set KEY={value}")
+        run(laptop, "up -d")
+
+    assert list_started(laptop, "rollback") == {"app"}
+    assert laptop.stored() == {"KEY": "good"}
+    assert laptop.container("restore")["Secrets"][0]["SecretID"] == job_secrets[0]["SecretID"]
+    assert list_started(laptop, "up -d") == set()
