@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from cli.stack.checkout.checkout import Checkout
 from cli.stack.checks.finding import Finding
-from cli.stack.checks.missing_commit import check_missing_commit
+from cli.stack.checks.missing_commit import find_services_of_missing_commits
 from cli.stack.checks.removal import describe_removal
 from cli.stack.deployed.stack import DeployedStack
 from cli.stack.deployed.unread_files import describe_declaring_files
@@ -17,17 +17,18 @@ def check_removed_services(checkout: Checkout, stack: DeployedStack) -> list[Fin
     if not stack.removable_services:
         return []
     declarations = stack.unread_declarations
-    lacks_commit = bool(check_missing_commit(checkout, stack))
-    if not declarations and not lacks_commit:
+    newer = find_services_of_missing_commits(checkout, stack)
+    if not declarations and not newer:
         return []
 
     removed = stack.removed_services
     declared = removed.intersection(declarations)
     files = describe_declaring_files(declarations, declared, checkout.project.files.directory)
-    findings = _describe(checkout, stack, declared, files)
-    if lacks_commit:
-        findings += _describe(checkout, stack, removed - declared, "which the missing commit may have added")
-    return findings
+    unknown = (removed & newer) - declared
+    return [
+        *_describe(checkout, stack, declared, files),
+        *_describe(checkout, stack, unknown, "which a commit that this checkout lacks may have added"),
+    ]
 
 
 def _describe(checkout: Checkout, stack: DeployedStack, keys: Collection[str], reason: str) -> list[Finding]:

@@ -1,5 +1,5 @@
 services "tool: {$IDLE}"
-shoal compose run -T tool sh -c 'echo halfway; sleep 600' >~/printed </dev/null &
+env shoal compose run -T tool sh -c 'echo halfway; sleep 600' >~/printed </dev/null &
 client=$!
 until grep -q halfway ~/printed; do sleep 0.1; done
 job=$(shoal service ls -q)

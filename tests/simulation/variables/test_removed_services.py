@@ -212,9 +212,17 @@ def test_checkout_without_the_deployed_commit_keeps_its_services_if_strict(
         laptop.shoal("stack strict on")
 
     output = run(clone, "up -d")
-    assert "mailer, which the missing commit may have added" in output
+    assert "mailer, which a commit that this checkout lacks may have added" in output
     assert (ADVICE in output) != is_strict
     assert ("mailer" in started(clone)) == is_strict
+
+    run(clone, "up -d")
+    assert ("mailer" in started(clone)) == is_strict
+
+    repository.commit({"compose.yaml": "name: shop\nservices: {web: {image: app}}"})
+    repository.git("-C", str(clone.directory), "pull", "-q")
+    run(clone, "up -d")
+    assert started(clone) == {"web"}
 
 
 @pytest.mark.parametrize("verb", ["up -d", "down", "stop"])

@@ -112,7 +112,7 @@ def test_every_stack_command_is_classified() -> None:
 
 def test_every_documented_scope_is_covered() -> None:
     text = (REPO / "docs/reference/service-selection.md").read_text()
-    cells = re.findall(r"^\| (`.*?) \|", text, re.M)
+    cells = re.findall(r"^\| (`.*?) \|", text.partition("## What each command changes")[2], re.M)
     commands = {command.partition(" --")[0] for cell in cells for command in re.findall("`(.*?)`", cell)}
     assert "service scale" in commands
     assert commands <= CHANGING.keys()
