@@ -383,11 +383,13 @@ class WorkerDaemon:
                 self._standby_images,
                 self._accepted_images,
                 self._host_paths,
+                self._networks.foreign_ports,
             ],
             reporters=[
                 self._docker_volumes,
                 self._networks.firewall_watcher,
                 self._networks.host_watcher,
+                self._networks.foreign_ports,
                 self._volume_remover,
                 self._backups,
                 self._task_volumes,

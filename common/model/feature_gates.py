@@ -70,6 +70,7 @@ ENDPOINT_DEPENDENCIES = "endpoint dependencies"  # an older node would drop `Ser
 CONNECTION_DRAINS = "connection drains"  # an older node would drop `Task.drains_connections`
 PREVIEWS = "previews"  # an older manager cannot read them in the log, and an older node would not delete their data
 STACK_ALIASES = "stack aliases"  # an older node would drop `ServiceEndpoint.stack_aliases`
+PORT_CLAIMS = "port claims"  # an older node would drop `port_claim` of tasks and endpoints
 IMAGE_WAITS = "image waits"  # an older manager would not ask its nodes to pull an image for a drain
 DEPLOY_ANNOUNCEMENTS = "deploy announcements"  # an older leader would send nothing for the topic `deployed`
 OFFERED_PROMISES = "offered promises"  # an older primary fences its tasks while the only manager reboots
@@ -115,6 +116,7 @@ SUPPORTED_FEATURES = [
     HEALTH_URL,
     ENDPOINT_DEPENDENCIES,
     STACK_ALIASES,
+    PORT_CLAIMS,
     SYNC_JOURNALS,
     FORMER_SERVICES,
     DEPLOY_ANNOUNCEMENTS,

@@ -84,6 +84,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `peer_address`: the host:port at which it serves blobs to other nodes, if it does.
     - `subnets`, `local_network_subnets`: the subnets of the host, and those of its local networks.
     - `taken_ports`: service ports such as `22/tcp` that host processes use, so the node does not route them to the services.
+    - `awaited_ports`: published ports that are free, but left to a process that used them in the last five minutes.
     - `blocking_firewall_chain`: a chain of the host's own firewall that drops container traffic, if there is one.
     - `forwarding_error`: why it cannot restore a sysctl that container traffic needs, if it cannot.
     - `interface_error`: a change of its address or MTU to which it cannot adapt, with the remedy.
@@ -140,6 +141,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     subnets: list[str] = []
     local_network_subnets: list[str] = field(name="OwnSubnets", default_factory=list)
     taken_ports: list[str] = []
+    awaited_ports: list[str] = []
     blocking_firewall_chain: str = ""
     forwarding_error: str = ""
     interface_error: str = ""

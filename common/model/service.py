@@ -595,6 +595,7 @@ class Service(Object, frozen=True, kw_only=True):
     - `restored_ports`: the fallback's `open_ports`, which the tasks of a rollback must open again.
     - `listening_ports`: the ports on which its last working task listened.
     - `update_gap`: like `listening_ports`, written only by manager/loops/updates/update_gaps.py.
+    - `port_retries`: how often a deploy or restart has renewed its claim to its ports (manager/state/services/port_claims.py).
     - `slot_hostnames`: the default hostnames that new tasks inherit, by slot key (manager/loops/tasks/slot_hostnames.py).
     - `request_failures`: the routes whose requests mostly fail, by host and path (manager/controllers/requests).
     - `accepted_images`: by image, the digest for which its registry accepted the credentials (manager/api/images/accepted_images.py).
@@ -632,6 +633,7 @@ class Service(Object, frozen=True, kw_only=True):
     restored_ports: list[str] = []
     listening_ports: tuple[int, ...] = ()
     update_gap: UpdateGap | None = None
+    port_retries: int = 0
     resumes_after_restore: bool = False
     canary_state: CanaryState | None = field(name="Trial", default=None)
     fallback: UpdateFallback | None = None

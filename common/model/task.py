@@ -165,6 +165,7 @@ class Task(Object, frozen=True, kw_only=True):
     - `inherited_hostname`: the slot's entry in `Service.slot_hostnames`.
     - `preview_id`: the Preview that its service belongs to. The node labels the task's data with it.
     - `project_files`: the stack's generation of each project volume that it mounts.
+    - `port_claim`: its service's claim to the `endpoint_ports` (manager/state/services/port_claims.py).
     - `route_ports`: the ports on which the proxy sends it requests. 0 stands for the image's only exposed port.
     - `backend_ports`: its service's `listening_ports`. With `backend_ports_optional`, it need not open them to succeed.
     - `drains_connections`: it is being stopped with the `start-first` order, so its open connections get time to close.
@@ -203,6 +204,7 @@ class Task(Object, frozen=True, kw_only=True):
     fresh: bool = False
     preview_id: str = ""
     inherited_hostname: str = ""
+    port_claim: str = ""
     route_ports: tuple[int, ...] = ()
     backend_ports: tuple[int, ...] = ()
     backend_ports_optional: bool = False

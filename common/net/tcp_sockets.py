@@ -1,4 +1,4 @@
-"""Reads the TCP sockets of a process's network namespace from /proc. The calls block, so run them in a thread."""
+"""Reads the TCP sockets and UDP listeners of a process's network namespace from /proc. The calls block, so run them in a thread."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 ESTABLISHED, SYN_RECEIVED, FIN_WAIT1, LISTEN = "01", "03", "04", "0A"  # TCP states, as the kernel prints them
 CLOSE_WAIT = "08"
+_UNCONNECTED = "07"  # the state of a UDP socket that receives from any peer
 
 
 class TcpSocket(NamedTuple):
@@ -33,6 +34,15 @@ def read_tcp_sockets(net_dir: Path, *, listening: bool) -> list[TcpSocket]:
         with suppress(FileNotFoundError, ProcessLookupError):
             sockets += _read_table(net_dir / name, listening)
     return sockets
+
+
+def read_udp_listeners(net_dir: Path) -> list[TcpSocket]:
+    """Return the unconnected UDP sockets, whose tables have the same format."""
+    sockets: list[TcpSocket] = []
+    for name in ("udp", "udp6"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            sockets += _read_table(net_dir / name, listening=False)
+    return [each for each in sockets if each.state == _UNCONNECTED]
 
 
 def read_own_connections(pid: int) -> list[TcpSocket]:

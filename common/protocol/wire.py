@@ -98,6 +98,7 @@ class ServiceEndpoint(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=T
     scales_from_zero: bool = msgspec.field(name="wakes", default=False)
     awaits_replacement: bool = False
     holds_ports: bool = False  # new TCP connections to `ports` wait for the service's only dependency
+    port_claim: str = ""  # a new value takes free `ports` that a host process has just used
     held_vip_ports: tuple[int, ...] = ()  # the TCP ports on which the VIP waits; version 0.4.0 holds all
     backends: list[Backend] = []
     requires: tuple[str, ...] = ()

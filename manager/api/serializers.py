@@ -80,6 +80,7 @@ _INTERNAL_SERVICE_FIELDS = (
         "restored_ports",
         "listening_ports",
         "update_gap",
+        "port_retries",
         "policy",
         "respecified_at",
         "scaled_at",

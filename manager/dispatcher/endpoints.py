@@ -22,6 +22,7 @@ from manager.state.lookup import stack_name_of
 from manager.state.previews.preview_routes import protect_preview_routes
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
+from manager.state.services.port_claims import port_claim
 from manager.state.services.replacement import is_replacing_task
 from manager.state.tasks.scale import wakes_on_request
 from manager.state.tasks.slots import desired_replicas, is_handing_over, is_job, is_on_lost_node
@@ -70,6 +71,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         awaits_replacement=holds_routes or bool(held_vip_ports),
         held_vip_ports=held_vip_ports,
         holds_ports=bool(ports) and awaits_sole_dependency(view, service),
+        port_claim=port_claim(service) if ports else "",
         backends=backends,
         requires=_required_service_names(service),
         is_dormant=_is_dormant(view, service, backends),

@@ -40,6 +40,7 @@ from common.model.feature_gates import (
     HOST_PATH_REPORTS,
     IMAGE_COPIES,
     PEER_LIVENESS,
+    PORT_CLAIMS,
     PORT_HOLDS,
     PREVIEWS,
     RETAINED_DATA,
@@ -59,6 +60,7 @@ from manager.state.images.standby import find_standby_groups
 from manager.state.previews.previews import find_preview_id
 from manager.state.services.holds import backend_ports, drains_connections, is_restoring_version_without_ports
 from manager.state.services.policy import must_reopen_ports
+from manager.state.services.port_claims import port_claim
 from manager.state.stacks.path_files import find_task_generations
 from manager.state.tasks.slots import is_job
 from manager.state.tasks.specs import with_spec_and_networks
@@ -127,6 +129,7 @@ class NodeAssignments:
         self._supports_host_paths = HOST_PATH_REPORTS in features
         self._supports_host_items = HOST_ITEM_REPORTS in features
         self._supports_stack_aliases = STACK_ALIASES in features
+        self._supports_port_claims = PORT_CLAIMS in features
         self._supports_previews = PREVIEWS in features
         self._sent: dict[str, dict[str, Any]] = {kind: {} for kind in ASSIGNMENT_KINDS}
         self._dirty: dict[str, dict[str, None]] = {kind: {} for kind in ASSIGNMENT_KINDS}
@@ -289,6 +292,8 @@ class NodeAssignments:
             endpoint = replace(endpoint, requires=(), is_dormant=False)
         if endpoint and endpoint.stack_aliases and not self._supports_stack_aliases:
             endpoint = replace(endpoint, stack_aliases=())
+        if endpoint and endpoint.port_claim and not self._supports_port_claims:
+            endpoint = replace(endpoint, port_claim="")
         return endpoint
 
     def _desired_peer(self, view: StoreView, id: str) -> Peer | None:
@@ -339,6 +344,7 @@ class NodeAssignments:
                 drains_connections=self._supports_connection_drains and drains_connections(view, service, task),
                 project_files=files,
                 endpoint_ports=() if service.unpublished else task.endpoint_ports,
+                port_claim=self._port_claim(service, task),
                 route_ports=self._route_ports(service, task),
                 has_credentials=registry_auth.has_registry_credentials(view, service),
                 inherited_hostname=self._inherited_hostname(service, task),
@@ -372,6 +378,9 @@ class NodeAssignments:
         if not service.slot_hostnames or not self._supports_slot_hostnames:
             return ""
         return service.slot_hostnames.get(base_slot_key(task), "")
+
+    def _port_claim(self, service: Service, task: Task) -> str:
+        return port_claim(service) if task.endpoint_ports and self._supports_port_claims else ""
 
     def _route_ports(self, service: Service, task: Task) -> tuple[int, ...]:
         """Return the ports that the worker waits for when the task starts and stops. A stopped service does not wait."""

@@ -34,7 +34,14 @@ from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, r
 from manager.dispatcher.standby_selections import StandbySelections
 from manager.state.images.standby import find_service_placements, find_standby_groups, standby_group
 from manager.state.services.holds import backend_ports
-from manager.state.tasks.specs import is_rolling_back, only_secrets_or_configs_differ, route_ports, task_route_ports
+from manager.state.services.port_claims import port_claim
+from manager.state.tasks.specs import (
+    host_mode_ports,
+    is_rolling_back,
+    only_secrets_or_configs_differ,
+    route_ports,
+    task_route_ports,
+)
 from manager.store.base import ObjectChange, StoreView
 from manager.store.host_path_keys import service_host_item_keys, service_read_only_path_keys
 from manager.store.indices import networks_of_service
@@ -185,7 +192,7 @@ class SubscriptionIndex:
         self.mark_endpoints_dirty(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
         for service in services:
             self.mark_endpoints_dirty(endpoints.endpoints_affected_by_hold(view, service))
-        if _backend_ports_changed(services[0], services[-1]):
+        if _backend_ports_changed(services[0], services[-1]) or _host_port_claim_changed(services[0], services[-1]):
             self._mark_service_tasks(view, change.object.id)
         if len({service.credentials for service in services}) > 1:
             self._mark_credentials(view, change.object.id)
@@ -344,6 +351,11 @@ def _backend_ports_changed(before: Service, after: Service) -> bool:
         return True
     has_policy_changed = before.policy != after.policy or is_rolling_back(before) != is_rolling_back(after)
     return bool(backend_ports(after)) and has_policy_changed
+
+
+def _host_port_claim_changed(before: Service, after: Service) -> bool:
+    has_host_ports = bool(host_mode_ports(before.spec) or host_mode_ports(after.spec))
+    return has_host_ports and port_claim(before) != port_claim(after)
 
 
 def _route_ports_changed(before: Service, after: Service) -> bool:

@@ -18,7 +18,7 @@ from manager.findings.web_details import PORT_CONFLICT_HINT
 from manager.scheduling.allocator.nodes import NodeAddressChecker
 from manager.state.lookup import manager_addresses, node_name, summarize_names, unique_node_name
 from manager.state.removal.node_data import primary_volumes
-from manager.state.services.port_conflicts import describe_port_conflict
+from manager.state.services.port_conflicts import are_ports_awaited, describe_port_conflict
 from manager.state.volumes.volumes import (
     has_replica,
 )
@@ -45,7 +45,9 @@ def node_findings(view: StoreView, node: Node, addresses: NodeAddressChecker, *,
     yield from ingress_findings(node, has_routes=has_routes)
 
     if taken := node.description.taken_ports:
-        hint = "find the process with `ss -lntup` on that node and stop it, or publish another port"
+        hint = "publish another port, or find the process with `ss -lntup` on that node and move it to another port"
+        if are_ports_awaited(node, taken):
+            hint = "wait, or run `shoal restart SERVICE` if that process no longer needs the port"
         yield Finding(Kind.PORT_CONFLICT, WARNING, name, describe_port_conflict(view, node, taken), hint)
     if error := node.description.interface_error:  # the text includes the remedy
         yield Finding(Kind.ADDRESSES, WARNING, name, error)

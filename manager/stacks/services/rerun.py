@@ -12,6 +12,7 @@ from common.model import Service, Task, Version
 from common.one_off import ONE_OFF_LABEL
 from manager.loops.tasks.restart_backoff import is_task_start_held
 from manager.state.services.dependencies import is_replacing_tasks
+from manager.state.services.port_claims import renew_port_claim
 from manager.state.services.released_ports import has_released_ports
 from manager.state.tasks.finished import disregard_finished_task, has_exited
 from manager.state.tasks.slots import (
@@ -41,11 +42,15 @@ def start_service(view: StoreView, service: Service, ids: IdGenerator) -> Sequen
     """
     if has_released_ports(view, service):
         _check_ports_free(view, service)
+    claiming = renew_port_claim(view, service)
     if service.stopped:
         check_host_paths_located(view, service, service.spec)
-        return (PutObject(replace(_with_dependency_wait(service), stopped=False, stop_cause="")),)
-    tasks = finished_tasks(view, service)
-    return rerun_tasks(view, service, tasks, ids) if tasks else ()
+        return (PutObject(replace(_with_dependency_wait(claiming), stopped=False, stop_cause="")),)
+    if tasks := finished_tasks(view, service):
+        return rerun_tasks(view, claiming, tasks, ids)
+    if claiming is service:
+        return ()
+    return (PutObject(claiming), *reset_restart_backoff(view, service))
 
 
 def _check_ports_free(view: StoreView, service: Service) -> None:

@@ -43,6 +43,7 @@ from manager.state.images import pull_credentials
 from manager.state.lookup import node_name
 from manager.state.scoped_view import caller_owns_name, view_for_caller
 from manager.state.services.policy import active_update_policy, has_inferred_order, with_policy
+from manager.state.services.port_claims import renew_port_claim
 from manager.state.services.update_order import expected_update_order
 from manager.state.status.problems import find_restore_error
 from manager.state.tasks.canary import awaits_approval, is_update_paused
@@ -229,6 +230,8 @@ def _plan_unchanged_service(
     if existing.stopped and desired.start_stopped:
         changes = start_service(view, replace(kept, stopped=True), ids)
         return ObjectDeployPlan(replace(step, action="update", fields=[_STARTED]), tuple(changes))
+    if desired.start_stopped:  # a user deploys, not a followed commit
+        kept = renew_port_claim(view, kept)
     if reruns and desired.rerun_exited and (tasks := finished_tasks(view, existing)):
         return ObjectDeployPlan(replace(step, restarts=len(tasks)), rerun_tasks(view, kept, tasks, ids))
     if reruns and desired.rerun_exited and (retries := reset_restart_backoff(view, existing)):

@@ -19,8 +19,20 @@ def has_single_live_node(view: StoreView) -> bool:
     return view.count(Node) - view.size(Node, "state", "down") <= 1
 
 
+def are_ports_awaited(node: Node, ports: Iterable[str]) -> bool:
+    """Return whether all of the ports are free, and left to host processes that may be restarting."""
+    return set(ports) <= set(node.description.awaited_ports)
+
+
 def describe_port_conflict(view: StoreView, node: Node, ports: Iterable[str], holder: str = UNKNOWN_HOLDER) -> str:
     """Describe a port conflict and its remedy or effect. `ports` have the form "22/tcp"."""
+    ports = [*ports]
+    if holder == UNKNOWN_HOLDER and are_ports_awaited(node, ports):
+        return (
+            f"port {', '.join(ports)} on node {node_name(node)} is free, but the node waits five minutes for the process that "
+            "used it to return: to take the port now, restart or deploy the service"
+        )
+
     conflict = f"port {', '.join(ports)} on node {node_name(node)} is in use by {holder}"
     if has_single_live_node(view):
         return f"{conflict}, and no other node is available: publish a different port, or {_suggest_remedy(holder)}"
@@ -32,7 +44,7 @@ def describe_port_conflict(view: StoreView, node: Node, ports: Iterable[str], ho
 def _suggest_remedy(holder: str) -> str:
     if holder == REGISTRY_OWNER:
         return "change the port in the daemon's --registry setting"
-    return "remove the container" if is_port_owner_a_container(holder) else "stop that process"
+    return "remove the container" if is_port_owner_a_container(holder) else "move that process to another port"
 
 
 def find_port_conflicts(

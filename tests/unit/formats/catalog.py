@@ -181,6 +181,7 @@ import worker.network.overlay.tunnels
 import worker.network.relay.wire
 import worker.network.sandbox.plumbing
 import worker.network.services.balance
+import worker.network.services.foreign_ports
 import worker.network.services.service_ports
 import worker.network.services.vips
 import worker.network.wireguard.config
@@ -422,6 +423,7 @@ FILES: dict[str, Any] = {
     "recovery journal file": worker.storage.recovery.journal.RecoveryJournal,
     "backup plan status file": worker.storage.backups.timing.BackupStatus,
     "network sandbox file": worker.network.model.records.SandboxRecord,
+    "port hold file": worker.network.services.foreign_ports.PortHold,
     "WireGuard keyring file": worker.network.wireguard.keys.WireGuardKeyring,
     "build cache mount file": worker.builder.cachemounts.CacheMount,
     "build snapshot file": worker.builder.snapshot.BuildSnapshot,

@@ -141,6 +141,7 @@ class ClusterNetworkManager:
         plan = plan_published_ports(endpoints, mesh)
         self._take_ports_from_proxy(plan)
         await self.ingress.set_ports(plan.frontends, mesh)
+        await self.ingress.check_relayed_ports(plan.relays.keys() - self.relays.bound_ports)
         taken = set(self.ingress.conflicting_ports)
         relays = {number: port for number, port in plan.relays.items() if f"{number}/tcp" not in taken}
         web = set(self.proxy_sockets.config.ports) if any(endpoint.web for endpoint in endpoints) else set()

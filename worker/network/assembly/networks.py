@@ -83,6 +83,7 @@ from worker.network.services.ingress import IngressPorts
 from worker.network.services.proxy_sockets import ProxySockets
 from worker.network.services.registry_sockets import RegistrySockets
 from worker.network.services.relays import PortRelaySupervisor
+from worker.network.services.task_ports import respect_host_processes
 from worker.network.services.vips import VipBalancer
 from worker.network.wireguard.tunnel import WireGuardTunnel
 
@@ -125,7 +126,6 @@ class LocalNetworkManager:
             etc,
             self._dns,
         )
-        self._ingress = IngressPorts(f"{settings.nft_table}_svc", self._ports, self._threads)
         self._relays = PortRelaySupervisor(settings.state / "network")
         self.ingress_changed = asyncio.Event()  # set when `ingress_mesh` changes or `proxy_sockets` gives up a port
         listen = ProxyListenConfig(
@@ -133,16 +133,17 @@ class LocalNetworkManager:
             http_port=settings.web_http_port,
             https_port=settings.web_https_port,
         )
-        self._foreign_ports = ForeignPorts(
+        self.foreign_ports = ForeignPorts(
             settings.root / "foreign-ports",
             (*listen.ports, DEFAULT_REGISTRY_PORT),
             self._is_used_on_loopback,
             partial(self._yield_port, "tcp"),
         )
+        self._ingress = IngressPorts(f"{settings.nft_table}_svc", self._ports, self.foreign_ports, self._threads)
         self.proxy_sockets = ProxySockets(
-            listen, self.ingress_changed.set, self._is_exposed_on_host, self._foreign_ports
+            listen, self.ingress_changed.set, self._is_exposed_on_host, self.foreign_ports
         )
-        self.registry_sockets = RegistrySockets(self._is_used_on_loopback, self._foreign_ports)
+        self.registry_sockets = RegistrySockets(self._is_used_on_loopback, self.foreign_ports)
         self._health_ports = HealthPortServer()
         self._lifecycle = NetworkLifecycle(self._records, self._catalog, self._bridges, self._firewall)
         self._cluster = ClusterNetworkManager(
@@ -245,6 +246,7 @@ class LocalNetworkManager:
         self.preserves_client_ip = await self._threads.run(return_path.is_return_path_supported)
         await self._ingress.probe_kernel()
         self._records.create_directories()
+        self.foreign_ports.load_holds()
         await self._dns.resolver.adopt_running_resolver()
         loops: tuple[tuple[Callable[[], Awaitable[None]], str], ...] = (
             (self._vips.run, "service VIPs"),
@@ -255,8 +257,8 @@ class LocalNetworkManager:
         )
         # A daemon with another root, such as a test's, ignores the host's Docker.
         if not self._settings.instance_suffix:
-            await self._foreign_ports.scan_docker()
-            loops += ((self._foreign_ports.watch_docker, "Docker's ports"),)
+            await self.foreign_ports.scan_docker()
+            loops += ((self.foreign_ports.watch_docker, "Docker's ports"),)
         for work, name in loops:
             self._stack.callback(group.create_task(run_with_restarts(name, work), name=name).cancel)
         for cluster in (False, True):
@@ -324,7 +326,11 @@ class LocalNetworkManager:
         if self._sandboxes.describe(spec.container_id) is not None:
             raise Conflict(f"container {spec.name} already has a network sandbox", ("container", spec.container_id))
         try:
-            sandbox = await self._sandboxes.open(spec if spec.assigned else await self._resolve_attachments(spec))
+            if spec.assigned:
+                async with respect_host_processes(self.foreign_ports, spec.ports):
+                    sandbox = await self._sandboxes.open(spec)
+            else:
+                sandbox = await self._sandboxes.open(await self._resolve_attachments(spec))
         except BaseException:
             await asyncio.shield(self._attachments.detach_all(spec.container_id))
             raise

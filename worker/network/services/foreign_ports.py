@@ -1,7 +1,13 @@
-"""Remembers which of Shoal's optional ports belong to other programs on this host.
+"""Remembers which ports belong to other programs on this host. If Shoal took one while its owner restarts, that could not start again.
 
-The registry's default port and the ports of `localhost` routes are conveniences. If Shoal took one while its owner restarts, the
-owner could not start again. Each record is an empty file, so it also applies at boot, and an administrator can delete it.
+Each record is a file, so it also applies at boot. The registry's default port and the ports of
+`localhost` routes are *optional*, so their records stay until an administrator deletes them.
+A port that a service publishes is *held* instead:
+
+1. A hold ends HOLD_DURATION after a host process was last seen on the port.
+2. Clocks do not compare across boots, so a hold from an earlier boot counts from the daemon's start.
+3. A new claim (manager/state/services/port_claims.py) ends it. The claims that a starting daemon finds are not new: they may be
+   days old, and sshd may not have started yet.
 """
 
 from __future__ import annotations
@@ -13,19 +19,35 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import structlog
+from msgspec.structs import replace
 
+from common.fs.durable import write_file_atomically
+from common.model import NodeDescription
+from common.protocol.wire import Assignments
 from worker.host.docker_roots import find_docker_roots
+from worker.network.services.host_listeners import HostPort, find_host_listeners
 
+HOLD_DURATION = 300.0  # seconds
 MIN_CONFLICT_DURATION = 1.0  # seconds; a shorter conflict may be with an exiting process of Shoal's own
 SCAN_INTERVAL = 5.0  # seconds
 SCAN_INTERVAL_WITHOUT_DOCKER = 60.0  # seconds
+_BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 
 log = structlog.get_logger()
 
 
+class PortHold(msgspec.Struct, frozen=True, kw_only=True):
+    """Records when a host process was last seen on a published port, in seconds since that `boot`, and the port's claims."""
+
+    boot: str = ""
+    seen_at: float = 0.0
+    claims: frozenset[str] = frozenset()
+
+
 class ForeignPorts:
-    """Contains those of the `optional` TCP ports that Shoal leaves alone.
+    """Contains those of the `optional` TCP ports that Shoal leaves alone, and tracks the holds on published ports.
 
     `is_own(port)` returns whether one of Shoal's containers or services has the port. `release(port)` closes its optional listeners.
     """
@@ -46,11 +68,16 @@ class ForeignPorts:
         self._scanned: set[Path] = set()  # a container's ports never change
         self._docker_host: Path | None = None  # the root directory of the last scan
         self._scan_lock = asyncio.Lock()
+        self._boot = _BOOT_ID_FILE.read_text().strip()
+        self._holds: dict[HostPort, PortHold] = {}
+        self._occupied: set[HostPort] = set()  # at their last check
+        self._claims: dict[HostPort, frozenset[str]] = {}
+        self._has_confirmed_claims = False
 
     def __contains__(self, port: int) -> bool:
         return port in self._optional and (port in self._unsaved or self._record_path(port).exists())
 
-    def describe(self, port: int) -> str:
+    def describe_optional_port(self, port: int) -> str:
         return f"port {port} is left to another program that uses it; if none does anymore, delete {self._record_path(port)}"
 
     def record_bind_result(self, port: int, *, is_in_use: bool) -> None:
@@ -60,6 +87,79 @@ class ForeignPorts:
         now = time.monotonic()
         if now - self._conflict_times.setdefault(port, now) >= MIN_CONFLICT_DURATION:
             self._add(port)
+
+    def load_holds(self) -> None:
+        now = seconds_since_boot()
+        for path in self._directory.glob("[0-9]*-*"):
+            number, _, protocol = path.name.partition("-")
+            if not number.isdecimal():
+                continue
+            port = HostPort(protocol, int(number))
+            hold = _read_hold(path)
+            if hold.boot != self._boot or hold.seen_at > now:
+                hold = replace(hold, boot=self._boot, seen_at=now)
+            self._save_hold(port, hold)
+        self.end_expired_holds()
+
+    def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
+        """End the holds on the ports that a user has asked for again."""
+        self._claims = _collect_claims(assignments)
+        for port, hold in [*self._holds.items()]:
+            claims = self._claims.get(port, frozenset())
+            if claims <= hold.claims:
+                continue
+            if self._has_confirmed_claims:
+                self._end_hold(port)
+            else:
+                self._save_hold(port, replace(hold, claims=hold.claims | claims))
+        self._has_confirmed_claims |= confirmed
+
+    def is_held(self, port: HostPort) -> bool:
+        hold = self._holds.get(port)
+        return hold is not None and seconds_since_boot() < hold.seen_at + HOLD_DURATION
+
+    def is_awaited(self, port: HostPort) -> bool:
+        """Return whether the port is held although its process has left it."""
+        return self.is_held(port) and port not in self._occupied
+
+    async def check_published_ports(self, ports: Collection[HostPort], address: str = "") -> None:
+        """Hold those of the ports that a host process occupies on `address`, or on any address if that is ""."""
+        self.end_expired_holds()
+        if not ports:
+            return
+
+        occupied = await asyncio.to_thread(find_host_listeners, ports, address)
+        self._occupied = self._occupied.difference(ports) | occupied
+        for port in occupied:
+            claims = self._claims.get(port, frozenset())
+            self._save_hold(port, PortHold(boot=self._boot, seen_at=seconds_since_boot(), claims=claims))
+
+    def describe(self, node: NodeDescription) -> NodeDescription:
+        return replace(node, awaited_ports=sorted(str(port) for port in self._holds if self.is_awaited(port)))
+
+    def _save_hold(self, port: HostPort, hold: PortHold) -> None:
+        is_new = port not in self._holds
+        self._holds[port] = hold
+        try:
+            self._directory.mkdir(exist_ok=True)
+            write_file_atomically(self._hold_path(port), msgspec.json.encode(hold), durable=is_new)
+        except OSError as error:
+            if is_new:
+                log.warning("failed to record a host process's port", port=str(port), error=str(error))
+
+    def end_expired_holds(self) -> None:
+        """Call this when taking a port, or its expired record would count again after a boot."""
+        for port in [*self._holds]:
+            if not self.is_held(port):
+                self._end_hold(port)
+
+    def _end_hold(self, port: HostPort) -> None:
+        del self._holds[port]
+        with suppress(OSError):
+            self._hold_path(port).unlink()
+
+    def _hold_path(self, port: HostPort) -> Path:
+        return self._directory / f"{port.number}-{port.protocol}"
 
     async def watch_docker(self) -> None:
         while True:
@@ -104,6 +204,30 @@ class ForeignPorts:
 
     def _record_path(self, port: int) -> Path:
         return self._directory / str(port)
+
+
+def seconds_since_boot() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def _read_hold(path: Path) -> PortHold:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=PortHold)
+    except (OSError, msgspec.DecodeError):
+        return PortHold()  # a power failure has interrupted an update
+
+
+def _collect_claims(assignments: Assignments) -> dict[HostPort, frozenset[str]]:
+    claimants = [(endpoint.port_claim, endpoint.ports) for endpoint in assignments.endpoints.values() if endpoint.ports]
+    claimants += [
+        (task.port_claim, [*task.endpoint_ports]) for task in assignments.tasks.values() if task.endpoint_ports
+    ]
+    claims: dict[HostPort, frozenset[str]] = {}
+    for claim, ports in claimants:
+        for config in ports:
+            port = HostPort(config.protocol, config.published_port)
+            claims[port] = claims.get(port, frozenset()) | {claim}
+    return claims
 
 
 def _read_published_ranges(host_config: Path) -> Iterator[range]:

@@ -1,8 +1,8 @@
 """Balances each published service port, on every address of this host, across the service's ready tasks on all nodes.
 
 The control plane assigns the ports. They are reserved here like container ports, so that no container can take them. If a container
-already publishes the same port, the service takes precedence. If another process has bound the port, that process keeps it, and the
-service remains reachable through other nodes.
+already publishes the same port, the service takes precedence. If another process has bound the port, that process keeps it, even across
+its restart (foreign_ports.py), and the service remains reachable through other nodes.
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft import NftContext
 from worker.network.services import balance, closed_flows
 from worker.network.services.balance import Backends, IngressMesh, LoadBalancerFrontend
+from worker.network.services.foreign_ports import ForeignPorts
+from worker.network.services.host_listeners import HostPort
 
 log = structlog.get_logger()
 
@@ -30,12 +32,16 @@ def ingress_table_script(frontends: Mapping[LoadBalancerFrontend, Backends], mes
 
 
 class IngressPorts:
-    def __init__(self, table: str, ports: HostPortReservations, threads: NetnsThreadPool) -> None:
+    def __init__(
+        self, table: str, ports: HostPortReservations, foreign: ForeignPorts, threads: NetnsThreadPool
+    ) -> None:
+        self._foreign = foreign
         self._table = table
         self._ports = ports
         self._reserved: set[LoadBalancerFrontend] = set()
         self._shared: set[LoadBalancerFrontend] = set()  # already published by a container
         self._conflicting: set[LoadBalancerFrontend] = set()  # bound by other processes
+        self._held_relays: set[int] = set()
         self._threads = threads
         self._nft = NftContext()
         self._applied: dict[LoadBalancerFrontend, Backends] | None = None
@@ -66,6 +72,13 @@ class IngressPorts:
         self._applied, self._mesh = desired, mesh
         fresh = {front: backends for front, backends in desired.items() if not before.get(front)}
         await self._flush_flows(balance.removed_backend_addresses(before, desired), fresh)
+        await self._foreign.check_published_ports({_host_port(front) for front in self._conflicting})
+
+    async def check_relayed_ports(self, unbound: Collection[int]) -> None:
+        """Find the conflicts among the TCP ports that the relay should bind and has not bound yet."""
+        ports = {HostPort("tcp", number) for number in unbound}
+        await self._foreign.check_published_ports(ports)
+        self._held_relays = {port.number for port in ports if self._foreign.is_held(port)}
 
     def _render_table(self, frontends: Mapping[LoadBalancerFrontend, Backends], mesh: IngressMesh, table: str) -> str:
         script = ingress_table_script(frontends, mesh, table)
@@ -86,8 +99,9 @@ class IngressPorts:
 
     @property
     def conflicting_ports(self) -> list[str]:
-        """Return the ports that other processes on this host occupy, such as "22/tcp"."""
-        return sorted(f"{front.port}/{front.protocol}" for front in self._conflicting)
+        """Return the ports that other processes on this host occupy or have just left, such as "22/tcp"."""
+        ports = {*map(_host_port, self._conflicting), *(HostPort("tcp", number) for number in self._held_relays)}
+        return sorted(map(str, ports))
 
     def desired_table(self) -> NftTable | None:
         """Return the desired table of service ports, or None before the first `set_ports`."""
@@ -105,12 +119,13 @@ class IngressPorts:
         for front in self._reserved - kept:
             self._ports.release(front.protocol, _reserved_addresses(front, self._mesh), front.port)
         self._reserved &= kept
-        for front in set(desired) - self._reserved:
+        held = {front for front in set(desired) - self._reserved if self._foreign.is_held(_host_port(front))}
+        for front in set(desired) - self._reserved - held:
             if self._ports.try_reserve(front.protocol, _reserved_addresses(front, mesh), front.port):
                 self._reserved.add(front)
         self._ports.close_unclaimed_listeners()  # containers reserved theirs at startup
         unreserved = set(desired) - self._reserved
-        taken = {front for front in unreserved if self._ports.is_used_externally(front.protocol, front.port)}
+        taken = held | {front for front in unreserved if self._ports.is_used_externally(front.protocol, front.port)}
         for front in taken - self._conflicting:
             log.warning(
                 "service port is in use by another process, not publishing it on this node",
@@ -125,6 +140,10 @@ class IngressPorts:
 
     def close(self) -> None:
         self._nft.close()
+
+
+def _host_port(front: LoadBalancerFrontend) -> HostPort:
+    return HostPort(front.protocol, front.port)
 
 
 def _reserved_addresses(front: LoadBalancerFrontend, mesh: IngressMesh) -> list[str]:

@@ -108,7 +108,7 @@ class ProxySockets:
     def describe_foreign_port(self, port: int) -> str:
         """Explain why `localhost` routes do not use the port even if it is free, or return ""."""
         if self._loopback_only and self._foreign is not None and port in self._foreign:
-            return self._foreign.describe(port)
+            return self._foreign.describe_optional_port(port)
         return ""
 
     def _listen(self, kind: str, port: int, addresses: tuple[str, ...]) -> None:

@@ -41,6 +41,10 @@ class PortRelaySupervisor:
         self._lock = asyncio.Lock()
         self._needed = asyncio.Event()
 
+    @property
+    def bound_ports(self) -> set[int]:
+        return self._config.ports.keys() - self._port_errors.keys()
+
     async def set_ports(self, desired: Mapping[int, ProxyProtocolPort], sources: Sequence[str]) -> None:
         """Apply the full set of relayed ports. `sources` holds this host's addresses on the ingress network."""
         ports = {number: RelayPortConfig(port.version, port.backends, [*sources]) for number, port in desired.items()}

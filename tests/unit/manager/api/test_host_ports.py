@@ -89,7 +89,7 @@ async def test_service_create_warns_about_port_in_use(manager: Api) -> None:
         created = await manager.post("/services/create", spec)
         conflict = f"port {port}/tcp on node {NODE} is in use by another process"
         assert created["Warnings"] == [
-            f"{conflict}, and no other node is available: publish a different port, or stop that process"
+            f"{conflict}, and no other node is available: publish a different port, or move that process to another port"
         ]
         await manager.settle()
         version = str((await manager.get("/services/web"))["Version"]["Index"])
@@ -142,7 +142,7 @@ async def test_port_conflict_appears_in_task_node_and_service_status(manager: Ap
     await manager.store.commit([PutObject(replace(node, description=description)), PutObject(service), PutObject(task)])
     expected = (
         "port 22/tcp on node one is in use by another process, and no other node is available: publish a different "
-        "port, or stop that process"
+        "port, or move that process to another port"
     )
     assert (await manager.get("/tasks/t1"))["Status"]["Err"] == expected
     assert "port 22/tcp, 23/tcp on node one" in (await manager.get(f"/nodes/{NODE}"))["Status"]["Message"]
