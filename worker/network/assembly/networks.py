@@ -75,7 +75,7 @@ from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.overlays import OverlayTunnels
 from worker.network.probe.prober import DataPathProber
 from worker.network.sandbox.sandboxes import NetworkSandboxes
-from worker.network.services import return_path
+from worker.network.services import relayed_clients, return_path
 from worker.network.services.balance import IngressMesh
 from worker.network.services.foreign_ports import ForeignPorts
 from worker.network.services.healthports import HealthPortServer
@@ -245,6 +245,8 @@ class LocalNetworkManager:
         group = self._group = await self._stack.enter_async_context(asyncio.TaskGroup())
         self.preserves_client_ip = await self._threads.run(return_path.is_return_path_supported)
         await self._ingress.probe_kernel()
+        if await self._threads.run(relayed_clients.can_mark_packets):
+            self._firewall.extra_chains = relayed_clients.marking_script
         self._records.create_directories()
         self.foreign_ports.load_holds()
         await self._dns.resolver.adopt_running_resolver()

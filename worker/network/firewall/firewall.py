@@ -15,7 +15,7 @@ and external hosts can therefore reach only a container's published ports, even 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -197,6 +197,7 @@ class Firewall:
         self._nft = NftContext()
         self._vxlan_filter = VxlanFilter()
         self._data_paths: frozenset[tuple[str, int]] = frozenset()
+        self.extra_chains: Callable[[str], str] = lambda _: ""  # renders them for a table name
         self.listening_ports: frozenset[int] | None = None  # None until the services are known
 
     @property
@@ -211,7 +212,9 @@ class Firewall:
         elements += _element_command("add", table, "served", _port_strings(self.listening_ports or ()))
         elements += _tunnel_port_elements(table, self._data_paths)
         elements += _vxlan_filter_commands(table, VxlanFilter(), self._vxlan_filter)
-        return firewall_table_script(table) + elements + nft_port_forward_commands(table, ports)
+        return (
+            firewall_table_script(table) + self.extra_chains(table) + elements + nft_port_forward_commands(table, ports)
+        )
 
     def rebuild(self, networks: Collection[BridgeFirewallRules], ports: Collection[PortForward]) -> None:
         """Replace the table with one that has exactly these networks and ports."""

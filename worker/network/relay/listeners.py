@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 
-from worker.network.relay.wire import IPV6_TO_IPV4, RelayPortConfig
+from worker.network.relay.wire import IPV6_TO_IPV4, OUTSIDE_CLIENT_DSCP, RelayPortConfig
 
 BACKLOG = 1024
 CONNECT_TIMEOUT = 5.0  # seconds per backend
@@ -70,7 +70,7 @@ class PortRelayListener:
         with client:
             client.setblocking(False)
             try:
-                with await self._connect() as backend:
+                with await self._connect(self._choose_dscp(client)) as backend:
                     for sock in (client, backend):
                         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -89,12 +89,17 @@ class PortRelayListener:
             reset_on_close(client)
             reset_on_close(backend)
 
-    async def _connect(self) -> socket.socket:
+    def _choose_dscp(self, client: socket.socket) -> int:
+        """Mark an outside client, unless a PROXY header names it: the application must then recognize the relay."""
+        is_outside = self.port.version == IPV6_TO_IPV4 and client.getpeername()[0] != "::1"
+        return OUTSIDE_CLIENT_DSCP if is_outside else 0
+
+    async def _connect(self, dscp: int) -> socket.socket:
         """Connect to the next available backend, round-robin. Raises OSError if none accepts."""
         failure = OSError(errno.ECONNREFUSED, "no backend is available")
         for address, port in self._backends_round_robin():
             try:
-                return await _connect_to_backend(address, port, self.port.sources)
+                return await _connect_to_backend(address, port, self.port.sources, dscp)
             except OSError as error:
                 failure = error
         raise failure
@@ -120,10 +125,12 @@ def _open_listener(family: socket.AddressFamily, address: str, port: int) -> soc
     return sock
 
 
-async def _connect_to_backend(address: str, port: int, sources: list[str]) -> socket.socket:
+async def _connect_to_backend(address: str, port: int, sources: list[str], dscp: int) -> socket.socket:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
+        if dscp:
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, dscp << 2)
         if local := next((source for source in sources if (":" in source) == (":" in address)), ""):
             sock.bind((local, 0))
         async with asyncio.timeout(CONNECT_TIMEOUT):

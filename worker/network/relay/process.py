@@ -53,7 +53,7 @@ class ProxyProtocolRelay:
                 self._listeners[number] = PortRelayListener(number, port, self._group)
             except OSError as error:
                 failed[number] = error.strerror or str(error)
-        return RelayBindErrors(failed)
+        return RelayBindErrors(failed, marks_clients=True)
 
 
 async def serve_port_relay(path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 IPV6_TO_IPV4 = "none"  # as a `version`: send no header, and listen only on IPv6, because the kernel forwards IPv4
+OUTSIDE_CLIENT_DSCP = 3  # from the pool for local use (RFC 2474); see worker/network/services/relayed_clients.py
 
 
 class RelayPortConfig(msgspec.Struct, frozen=True):
@@ -22,6 +23,7 @@ class PortRelayConfig(msgspec.Struct, frozen=True):
 
 
 class RelayBindErrors(msgspec.Struct, frozen=True):
-    """Reports the ports that could not be bound, each with the reason."""
+    """Reports the ports that could not be bound, each with the reason. Relays before 0.8.0 do not set `marks_clients`."""
 
     failed: dict[int, str] = {}
+    marks_clients: bool = False

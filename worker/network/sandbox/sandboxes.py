@@ -28,6 +28,7 @@ from worker.network.firewall.port_mapping import ForwardTargets, PortPublisher, 
 from worker.network.kernel import links, namespaces, rtnl
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
+from worker.network.kernel.nft import NftError
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
 from worker.network.model.records import NetworkEndpoint, NetworkRecordStore, SandboxRecord, parse_cidr_address
@@ -38,7 +39,7 @@ from worker.network.overlay.bridges import BridgeManager
 from worker.network.overlay.gratuitous_arp import announce_mac
 from worker.network.sandbox import plumbing
 from worker.network.sandbox.plumbing import DefaultRoute, SandboxInterfaceSpec
-from worker.network.services import bound_ports, closed_flows, return_path
+from worker.network.services import bound_ports, closed_flows, relayed_clients, return_path
 
 log = structlog.get_logger()
 
@@ -346,6 +347,22 @@ class NetworkSandboxes:
                 path = self.records.namespace_path(record.id)
                 await self.threads.run(partial(return_path.install_return_path_rules, path, endpoint.interface))
                 await self.threads.run(partial(closed_flows.shorten_task_timeouts, path))
+                await self._install_stand_in_rules(record, endpoint)
+
+    async def _install_stand_in_rules(self, record: SandboxRecord, ingress: NetworkEndpoint) -> None:
+        install = partial(
+            relayed_clients.install_stand_in_rules,
+            self.records.namespace_path(record.id),
+            ingress.interface,
+            self._network(ingress).subnets,
+            [subnet for network in self._networks(record) for subnet in network.subnets],
+        )
+        try:
+            await self.threads.run(install)
+        except NftError as error:
+            log.warning(
+                "relayed clients will have a node's address in this task", container=record.id, error=str(error)
+            )
 
     async def forward_ingress_port(self, container_id: str, listener: TcpSocket) -> None:
         path = self.records.namespace_path(container_id)

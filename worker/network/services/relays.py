@@ -17,7 +17,7 @@ import msgspec
 import structlog
 
 from common.host.child_process import python_command
-from worker.network.relay.wire import PortRelayConfig, RelayBindErrors, RelayPortConfig
+from worker.network.relay.wire import IPV6_TO_IPV4, PortRelayConfig, RelayBindErrors, RelayPortConfig
 from worker.network.services.service_ports import ProxyProtocolPort
 
 START_TIMEOUT = 10.0  # seconds
@@ -90,18 +90,34 @@ class PortRelaySupervisor:
     async def _send_config(self) -> None:
         if not await self._connect():
             return
-        assert self._stream is not None
-        reader, writer = self._stream
-        async with asyncio.timeout(RESPONSE_TIMEOUT):
-            writer.write(msgspec.json.encode(self._config) + b"\n")
-            await writer.drain()
-            response = msgspec.json.decode(await reader.readline(), type=RelayBindErrors)
+        response = await self._exchange(self._config)
+        if not response.marks_clients and any(port.version == IPV6_TO_IPV4 for port in self._config.ports.values()):
+            await self._replace_outdated_relay()
+            response = await self._exchange(self._config)
         for port, reason in response.failed.items():
             if self._port_errors.get(port) != reason:
                 log.warning("failed to relay published port", port=port, error=reason)
         self._port_errors = response.failed
         if not self._config.ports:
             self.close()  # the relay exits on its own
+
+    async def _exchange(self, config: PortRelayConfig) -> RelayBindErrors:
+        assert self._stream is not None
+        reader, writer = self._stream
+        async with asyncio.timeout(RESPONSE_TIMEOUT):
+            writer.write(msgspec.json.encode(config) + b"\n")
+            await writer.drain()
+            return msgspec.json.decode(await reader.readline(), type=RelayBindErrors)
+
+    async def _replace_outdated_relay(self) -> None:
+        """Connect to a new relay. The old one releases its ports, and keeps its connections until they end."""
+        await self._exchange(PortRelayConfig())
+        self.close()
+        async with asyncio.timeout(RESPONSE_TIMEOUT):
+            # The old relay deletes its socket, and must not delete that of its successor.
+            while self._socket_path.exists():  # noqa: ASYNC110
+                await asyncio.sleep(0.02)
+        await self._connect()
 
     async def _connect(self) -> bool:
         """Connect to the relay, starting it if necessary. Return False if it is neither running nor needed."""

@@ -9,8 +9,8 @@ the set of nodes:
 * The suffix is also the conntrack zone for the original direction. A client that connects to two nodes from the same port thus creates
   two connections, and the `input` chain gives the second one a different source port.
 
-All calls block and must run in a pool thread. Kernels before 5.16 lack support, so their tasks see the forwarding node's address
-instead of the client's (worker/network/services/ingress.py).
+All calls block and must run in a pool thread. Kernels before 5.16 lack support, so their tasks see a stand-in address
+instead of the client's (worker/network/services/relayed_clients.py).
 """
 
 from __future__ import annotations
