@@ -71,13 +71,17 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         awaits_replacement=holds_routes or bool(held_vip_ports),
         held_vip_ports=held_vip_ports,
         holds_ports=bool(ports) and awaits_sole_dependency(view, service),
-        port_claim=port_claim(service) if ports else "",
+        port_claim=_ingress_port_claim(service, ports),
         backends=backends,
         requires=_required_service_names(service),
         is_dormant=_is_dormant(view, service, backends),
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
         stack_aliases=_stack_aliases(service, network_id),
     )
+
+
+def _ingress_port_claim(service: Service, ports: list[PortConfig]) -> str:
+    return port_claim(service) if ports else ""
 
 
 def _proxy_routes(view: StoreView, service: Service) -> list[WebRoute]:

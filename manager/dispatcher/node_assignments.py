@@ -50,7 +50,7 @@ from common.model.feature_gates import (
     SUPPORTED_FEATURES,
 )
 from common.one_off import ONE_OFF_LABEL
-from common.protocol.wire import Assignments, BlobAssignment, Peer, assignments_digest
+from common.protocol.wire import Assignments, BlobAssignment, Peer, ServiceEndpoint, assignments_digest
 from common.specs.host_items import IMAGE_KEY_PREFIX
 from manager.dispatcher import backup_targets, endpoints, peers, proxy_config, registry_auth, volume_placements
 from manager.dispatcher.standby_tasks import build_standby_tasks
@@ -282,17 +282,22 @@ class NodeAssignments:
     def _desired_endpoint(self, view: StoreView, id: str) -> object:
         on_network = id.partition("/")[2] in self._sent["networks"]
         endpoint = self._subscriptions.endpoint(view, id) if on_network else None
-        if endpoint and endpoint.web and not self._serves_automatic_routes:
+        if endpoint is None:
+            return None
+        if endpoint.web and not self._serves_automatic_routes:
             endpoint = endpoints.without_automatic_route(view, endpoint)
-        if endpoint and endpoint.holds_ports and not self._supports_backend_ports:
+        return endpoint and self._without_unsupported_fields(endpoint)
+
+    def _without_unsupported_fields(self, endpoint: ServiceEndpoint) -> ServiceEndpoint:
+        if endpoint.holds_ports and not self._supports_backend_ports:
             endpoint = replace(endpoint, holds_ports=False)
-        if endpoint and endpoint.held_vip_ports and not self._supports_port_holds:
+        if endpoint.held_vip_ports and not self._supports_port_holds:
             endpoint = endpoints.without_port_holds(endpoint)
-        if endpoint and (endpoint.requires or endpoint.is_dormant) and not self._supports_endpoint_dependencies:
+        if (endpoint.requires or endpoint.is_dormant) and not self._supports_endpoint_dependencies:
             endpoint = replace(endpoint, requires=(), is_dormant=False)
-        if endpoint and endpoint.stack_aliases and not self._supports_stack_aliases:
+        if endpoint.stack_aliases and not self._supports_stack_aliases:
             endpoint = replace(endpoint, stack_aliases=())
-        if endpoint and endpoint.port_claim and not self._supports_port_claims:
+        if endpoint.port_claim and not self._supports_port_claims:
             endpoint = replace(endpoint, port_claim="")
         return endpoint
 
