@@ -3,11 +3,16 @@
 from ipaddress import ip_address, ip_network
 
 from common.model.network import IPV6_RELAY_LABEL
-from tests.harness.greeters import greeter_client_command, greeters
 from tests.harness.services import IMAGE, SLEEP
 from tests.released.node import Node
 
 INGRESS_SUBNET = "10.60.0.0/24"
+SERVE_PEER = r"""
+mkdir -p /www/cgi-bin
+printf '%s\n' '#!/bin/sh' echo 'echo $REMOTE_ADDR' >/www/cgi-bin/peer
+chmod +x /www/cgi-bin/peer
+exec httpd -f -h /www
+"""
 
 
 def restart_host_process(node: Node, name: str) -> str:
@@ -36,11 +41,9 @@ def connect_over_ipv6(node: Node, name: str) -> str:
     host.docker("network", "rm", "ingress", stdin="y\n")
     flags = ("--driver", "overlay", "--ingress", "--subnet", INGRESS_SUBNET, "--label", f"{IPV6_RELAY_LABEL}=true")
     cluster.until(lambda: host.docker("network", "create", *flags, "ingress"), "the ingress network is replaced")
-    cluster.ask("service", "create", "--detach", "--name", name, "--publish", "2525:80", IMAGE, *SLEEP)
-    cluster.until_running(name, 1)
+    cluster.ask("service", "create", "--detach", "--name", name, "--publish", "2525:80", IMAGE, "sh", "-c", SERVE_PEER)
 
-    query = greeter_client_command("tcp", host.ip6, 2525)
-    with greeters([host], name):
-        cluster.until(lambda: node.lab.outside(*query).strip(), "the task responds")
-        client = ip_address(node.lab.outside(*query).split()[1])
+    query = ("curl", "-gfsm", "5", "--noproxy", "*", f"http://[{host.ip6}]:2525/cgi-bin/peer")
+    cluster.until(lambda: node.lab.outside(*query).strip(), "the task responds", timeout=60)
+    client = ip_address(node.lab.outside(*query).strip("[]\r\n").removeprefix("::ffff:"))
     return "neighbor" if client in ip_network(INGRESS_SUBNET) else "outside"
