@@ -163,7 +163,7 @@ def plan_deploy(
     if keeps_release:
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
-    revised = record_enabled_services(before, revised, requested, is_from_files=is_from_files)
+    revised = record_enabled_services(planner.planned_view, before, revised, requested, is_from_files=is_from_files)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 

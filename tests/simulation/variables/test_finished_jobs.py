@@ -263,3 +263,31 @@ def test_rollback_undoes_a_secrets_value_that_an_inactive_job_shares(laptop: Che
     assert laptop.stored() == {"KEY": "good"}
     assert laptop.container("restore")["Secrets"][0]["SecretID"] == job_secrets[0]["SecretID"]
     assert list_started(laptop, "up -d") == set()
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["up -d -f compose.yaml -f tools.yaml load"],
+        ["up -d -f compose.yaml -f tools.yaml load", "up -d -f compose.yaml -f tools.yaml web"],
+        ["up -d -f tools.yaml load", "up -d -f tools.yaml console", "up -d"],
+    ],
+)
+def test_naming_a_job_of_a_named_file_runs_it_once(shop: Checkout, commands: list[str]) -> None:
+    jobs = f"fetch: {{image: migrate, {KEY}}}, load: {{image: migrate, {KEY}, depends_on: {{fetch: {COMPLETED}}}}}"
+    shop.write({"tools.yaml": f"name: shop\nservices: {{{jobs}, console: {{image: app, restart: always}}}}"})
+    for command in commands:
+        run(shop, command)
+    assert list_started(shop, "env set KEY=second --apply") == {"web", "migrate", "warm"}
+    assert list_started(shop, "compose -p shop restart") == {"migrate", "warm"}
+
+
+@pytest.mark.parametrize("first", ["web", "warm"])
+def test_naming_a_server_of_a_named_file_enables_its_migration(laptop: Checkout, first: str) -> None:
+    laptop.write({"compose.yaml": "", "production.yaml": f"name: shop{APPLICATION}"})
+    laptop.shoal("env set -p shop KEY=first")
+    for service in (first, "web", "warm"):
+        run(laptop, f"up -d -f production.yaml {service}")
+    started = list_started(laptop, "compose -p shop restart")
+    assert "migrate" in started
+    assert ("warm" in started) == (first == "warm")
