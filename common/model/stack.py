@@ -362,6 +362,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `removed_services`: those that deploys have removed, oldest first (manager/stacks/services/removed_services.py).
     - `enabled_services`: see manager/stacks/services/enabled_services.py. Versions before 0.7.0 do not record them.
     - `projects`: see manager/stacks/services/projects.py. Versions before 0.8.0 do not record them.
+    - `ended_jobs`: see manager/state/stacks/ended_jobs.py. Versions before 0.8.0 do not record them.
     - `unapproved_user`: see manager/state/access/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
@@ -388,6 +389,7 @@ class Stack(Object, frozen=True, kw_only=True):
     is_new_follow: bool = False
     enabled_services: list[str] | None = None
     projects: list[StackProject] = []
+    ended_jobs: list[str] = []
 
     @property
     def current_revision(self) -> Revision:

@@ -11,6 +11,7 @@ from common.model import Service, Stack, Task
 from common.model.stack import DEPLOYING
 from manager.loops.base import Requeue, TaskEvent, classify_task_change
 from manager.state.progress_lookup import find_service_stack, progress_in_revision
+from manager.state.stacks.ended_jobs import is_job_record_outdated
 from manager.state.stacks.legacy_progress import convert_legacy_stack
 from manager.state.stacks.progress import advance_progress, advance_stack, is_unfinished, monitor_deadline
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -67,6 +68,8 @@ def _check_service(view: StoreView, stack: Stack, service: Service) -> list[Requ
         progress = progress_in_revision(revision, service)
         if progress and advance_progress(view, progress, is_current=revision is stack.current_revision) != progress:
             return [Requeue(f"stack:{stack.spec.name}", _next_write_time(view, stack))]
+    if progress_in_revision(stack.current_revision, service) and is_job_record_outdated(view, stack, service):
+        return [Requeue(f"stack:{stack.spec.name}", _next_write_time(view, stack))]
     return _schedule_check(view, stack, service)
 
 

@@ -454,7 +454,7 @@ class _DeployPlanner:
         plan = plan_service(self.planned_view, desired, self._stack_name, existing, self._vault, self._new_id)
         if desired.key in self._skipped:
             return without_migration(self._view, plan, existing)
-        if existing and desired.key in self._skipped_jobs:
+        if desired.key in self._skipped_jobs:
             return without_rerun(self._view, plan, existing)
         return plan
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from common.model import Service
+from common.model import Service, Stack
 from common.model.service import STOPPED_AS_FINISHED
 from manager.stacks.plans.object_plan import ObjectDeployPlan
 from manager.stacks.plans.plan import DeployPlanStep
@@ -36,13 +36,25 @@ def find_jobs_to_skip(
     if not starts_stopped:
         stopped = {service.spec.name for service in view.find(Service, "stack", prepared.name) if service.stopped}
         covered = frozenset(key for key, spec in prepared.services.items() if spec.name not in stopped)
-    projects = read_projects(find_stack(view, prepared.name), vault)
-    return decide_reruns(view, prepared.name, RerunRequest(covered, is_deploy=True), projects)
+    stack = find_stack(view, prepared.name)
+    skipped = decide_reruns(view, prepared.name, RerunRequest(covered, is_deploy=True), read_projects(stack, vault))
+    removed = _find_removed_jobs(view, stack, prepared) if stack else []
+    return skipped | dict.fromkeys(removed, SkipReason.NOT_ENABLED)
 
 
-def without_rerun(view: StoreView, plan: ObjectDeployPlan, existing: Service) -> ObjectDeployPlan:
+def _find_removed_jobs(view: StoreView, stack: Stack, prepared: PreparedDeployment) -> list[str]:
+    """Return the jobs that had ended when they were removed, and that no enabled service needs."""
+    specs = prepared.services
+    enabled = (specs[key] for key in stack.enabled_services or () if key in specs)
+    needed = {dependency.service for spec in enabled for dependency in spec.depends_on if dependency.required}
+    ended = (key for key in stack.ended_jobs if key in specs and key not in needed)
+    return [key for key in ended if not view.find(Service, "name", specs[key].name)]
+
+
+def without_rerun(view: StoreView, plan: ObjectDeployPlan, existing: Service | None) -> ObjectDeployPlan:
     """Return the plan of a job that `find_jobs_to_skip` has returned."""
-    return _without_running(view, plan, existing, _NOT_RERUN, existing.stop_cause or STOPPED_AS_FINISHED)
+    cause = existing.stop_cause if existing else ""
+    return _without_running(view, plan, existing, _NOT_RERUN, cause or STOPPED_AS_FINISHED)
 
 
 def without_migration(view: StoreView, plan: ObjectDeployPlan, existing: Service | None) -> ObjectDeployPlan:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from common.compose.service_names import cluster_service_name
 from common.model import Deployment, Service, Stack
-from manager.state.services.policy import serves_requests
+from manager.state.services.policy import is_exposed
 from manager.state.tasks.slots import is_job, restart_policy
 from manager.store.base import StoreView
 
@@ -28,7 +28,8 @@ def record_enabled_services(
     if not is_from_files:
         if before.enabled_services is None:
             return revised
-        enabled = previous | (deployed - before.current_revision.project.get("services", {}).keys())
+        added = deployed - before.current_revision.project.get("services", {}).keys()
+        enabled = previous | added.difference(before.ended_jobs)
     elif names_services:
         enabled = of_other_project.union(previous & declared, _find_always_enabled(planned, before, deployment))
     else:
@@ -59,4 +60,4 @@ def _find_always_enabled(planned: StoreView, before: Stack, deployment: Deployme
 
 def _is_server(service: Service) -> bool:
     restarts = restart_policy(service).condition == "any" and not is_job(service)
-    return restarts or service.spec.schedule is not None or serves_requests(service)
+    return restarts or service.spec.schedule is not None or is_exposed(service.spec)

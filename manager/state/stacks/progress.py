@@ -34,6 +34,7 @@ from common.text.update_failure import summarize_update_failure
 from manager.state.services import health
 from manager.state.services.dependencies import is_awaited_to_complete, is_replacing_tasks
 from manager.state.services.policy import is_exposed, service_policy
+from manager.state.stacks.ended_jobs import list_ended_jobs
 from manager.state.stacks.secondary_jobs import has_failed_for_good, is_secondary_job
 from manager.state.tasks.canary import awaits_approval
 from manager.state.tasks.slots import is_job, task_uptime, timedelta_from_ns
@@ -56,7 +57,7 @@ def advance_stack(view: StoreView, stack: Stack) -> Stack:
             inherited = (key for key, each in progress.items() if _is_deployed_by_earlier_revision(stack, key, each))
             progress |= {key: without_secondary_failure(view, stack, progress[key]) for key in inherited}
         revisions.append(with_progress(stack, revision, progress))
-    return replace(stack, revisions=revisions)
+    return replace(stack, revisions=revisions, ended_jobs=list_ended_jobs(view, stack))
 
 
 def _is_deployed_by_earlier_revision(stack: Stack, key: str, progress: ServiceProgress) -> bool:

@@ -13,8 +13,8 @@ from manager.state.main_project import is_main_project
 from manager.state.progress_lookup import find_service_stack
 from manager.state.services.health import FAILED, assess_health
 from manager.state.services.policy import serves_requests
+from manager.state.stacks.ended_jobs import has_finished
 from manager.state.tasks.slots import is_job, restart_policy
-from manager.state.tasks.task_counts import count_service_tasks, permanently_finished_tasks
 from manager.store.base import StoreView
 
 
@@ -49,10 +49,4 @@ def _is_in_secondary_project(view: StoreView, stack: Stack, service: Service) ->
 def _has_ended(view: StoreView, stack: Stack, project: StackProject) -> bool:
     names = (cluster_service_name(stack.spec.name, key) for key in project.services)
     services = (service for name in names for service in view.find(Service, "name", name))
-    return all(service.stopped or _has_finished(view, service) for service in services)
-
-
-def _has_finished(view: StoreView, service: Service) -> bool:
-    if service.spec.schedule or count_service_tasks(view, service).running:
-        return False
-    return any(next(permanently_finished_tasks(view, service, phase), None) for phase in ("complete", "failed"))
+    return all(service.stopped or has_finished(view, service) for service in services)

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.model import Service, Stack, Task
+from common.model import Service, Stack, Task, TaskState
 from manager.store.base import PutObject
 from tests.simulation.variables.checkout import STACK_PATH, Checkout
 from worker.api.projects.reading import read_compose_project
@@ -291,3 +291,33 @@ def test_naming_a_server_of_a_named_file_enables_its_migration(laptop: Checkout,
     started = list_started(laptop, "compose -p shop restart")
     assert "migrate" in started
     assert ("warm" in started) == (first == "warm")
+
+
+def end_importer(checkout: Checkout, ending: str) -> None:
+    """End it after it has run for so long that its revision takes it for a server."""
+    checkout.cluster.wait(900)
+    if ending == "canceled":
+        run(checkout, "compose stop importer")
+        return
+
+    world = checkout.cluster.world
+    (task,) = world.view.find(Task, "service", checkout.service("importer")["ID"])
+    world.commit(PutObject(replace(task, status=replace(task.status, state=TaskState(ending), timestamp=world.now))))
+    checkout.cluster.wait(20)
+
+
+@pytest.mark.parametrize("ending", ["complete", "failed", "canceled", "running"])
+@pytest.mark.parametrize("removal", ["up -d --remove-orphans", "compose rm -sf importer"])
+def test_rollback_recreates_a_removed_job_without_running_it(shop: Checkout, ending: str, removal: str) -> None:
+    run(shop, "up -d importer")
+    target = shop.revision()
+    if ending != "running":
+        end_importer(shop, ending)
+    if removal.startswith("up"):
+        shop.write({"compose.yaml": "\n".join(line for line in APPLICATION.splitlines() if "importer" not in line)})
+    run(shop, removal)
+
+    assert ("importer" in list_started(shop, f"rollback --to {target}")) == (ending == "running")
+    assert latest_status(shop) == "succeeded"
+    assert "importer" not in list_started(shop, "compose -p shop start")
+    assert bool(shop.service("importer").get("Stopped")) == (ending != "running")
