@@ -20,7 +20,7 @@ from common.model.feature_gates import OPERATIONS
 from common.service_selection import describe_other_project, describe_unselected
 from common.volume_retention import VolumeScope
 from manager.api.base import Endpoints
-from manager.stacks.checkouts.former_sources import record_stack_removal
+from manager.stacks.checkouts.former_sources import record_service_removal, record_stack_removal
 from manager.stacks.checkouts.project_directories import (
     describe_foreign_services,
     describe_removed_foreign_services,
@@ -38,7 +38,6 @@ from manager.stacks.removal.unselected_services import with_unselected_services
 from manager.stacks.services.orphans import describe_kept_orphans, find_kept_orphans
 from manager.stacks.services.other_project import find_other_services
 from manager.stacks.services.renames import stack_services_by_id
-from manager.stacks.variables.variable_scope import record_variable_scope
 from manager.stacks.volumes.kept_volumes import (
     describe_kept_anonymous_volumes,
     describe_kept_service_volumes,
@@ -153,13 +152,13 @@ class StackRemovalApi(Endpoints):
 
     def _plan(self, view: StoreView, stack: str, body: StackRemovalRequest, remove: RemoveServices) -> PlannedRemoval:
         changes, response = _plan_removal(view, stack, body, remove)
+        removed = _step_names(response["Steps"], "service")
         if body.services is None:
             records = record_stack_removal(
                 view, stack, self._context.vault, removes_volumes=body.volumes, scope=body.scope
             )
         else:
-            records = record_variable_scope(view, stack, self._context.vault)
-        removed = _step_names(response["Steps"], "service")
+            records = record_service_removal(view, stack, self._context.vault, removed)
         records = [*with_unselected_services(view, stack, records, removed, _list_selected_names(view, stack, body))]
         return [*changes, *records], response
 

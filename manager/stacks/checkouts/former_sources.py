@@ -5,6 +5,7 @@ They are encrypted, because a weak password could be guessed from its digest.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 import msgspec
@@ -15,11 +16,12 @@ from common.compose.variables import PROJECT_TEMPLATE
 from common.errors import Unavailable
 from common.model import Service, StackVariables
 from common.model.feature_gates import STACK_VARIABLES
+from common.one_off import ONE_OFF_LABEL
 from common.volume_retention import VolumeScope, deletes_attached_volumes
 from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.strict import is_stack_strict
-from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record
+from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record, record_variable_scope
 from manager.stacks.variables.variables import create_variables_record
 from manager.state.vault import Vault
 from manager.state.volumes.data_images import has_service_data
@@ -58,6 +60,22 @@ def record_stack_removal(
     sources = {} if removes_volumes and scope is None else _find_sources_to_keep(view, name, vault)
     if removes_volumes:
         sources = {owner: source for owner, source in sources.items() if _keeps_data(name, owner, scope)}
+    return _record_sources(view, name, vault, sources, unset=_list_unset_variables(view, name, vault))
+
+
+def record_service_removal(view: StoreView, name: str, vault: Vault, removed: Collection[str]) -> list[Change]:
+    """Do the same for the services with these full names. A stack is deleted with its last service, but only `down` keeps its edits."""
+    services = (service for service in view.find(Service, "stack", name) if ONE_OFF_LABEL not in service.spec.labels)
+    if any(not service.pending_delete and service.spec.name not in removed for service in services):
+        return record_variable_scope(view, name, vault)
+
+    sources = _select_shell_names(_find_sources_to_keep(view, name, vault)) | find_former_sources(view, name, vault)
+    return _record_sources(view, name, vault, sources)
+
+
+def _record_sources(
+    view: StoreView, name: str, vault: Vault, sources: SourcesByObject, unset: list[str] | None = None
+) -> list[Change]:
     record = find_variables_record(view, name)
     if record is None:
         if not sources or not can_create_record(view, name):
@@ -69,18 +87,18 @@ def record_stack_removal(
         record,
         sealed_sources=sealed,
         scope=find_scope_to_record(view, record, vault),
-        unset_at_removal=_list_unset_variables(view, record, vault),
+        unset_at_removal=record.unset_at_removal if unset is None else unset,
     )
     if updated.is_empty:
         return [DeleteObject(updated)]
     return [] if updated == record else [PutObject(updated)]
 
 
-def _list_unset_variables(view: StoreView, record: StackVariables, vault: Vault) -> list[str]:
+def _list_unset_variables(view: StoreView, name: str, vault: Vault) -> list[str] | None:
     """The next deploy is allowed to leave these at their defaults again (cli/stack/checks/first_deploy_variables.py)."""
-    stack = find_stack(view, record.spec.name)
+    stack = find_stack(view, name)
     if stack is None or not stack.revisions:
-        return record.unset_at_removal
+        return None
     templates = unseal_templates(stack, stack.current_revision, vault).values()
     return sorted({name for template in templates for name, value in template.values.items() if not value})
 
@@ -108,6 +126,10 @@ def _find_sources_to_keep(view: StoreView, name: str, vault: Vault) -> SourcesBy
 
     if _has_edits(sources) and (has_data or had_edits):
         return sources
+    return _select_shell_names(sources)
+
+
+def _select_shell_names(sources: SourcesByObject) -> SourcesByObject:
     return {
         owner: {"Sources": [], "Supplied": entry["Supplied"]}
         for owner, entry in sources.items()

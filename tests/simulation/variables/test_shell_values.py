@@ -216,3 +216,18 @@ def test_script_without_the_setting_is_advised_and_keeps_its_notes(laptop: Check
     assert (EMPTIED in warning, ADVICE in warning) == (True, True)
     assert [LOSS in note and ADVICE not in note for note in plan["Notes"]] == [True]
     assert laptop.environment() == {"KEY": ""}
+
+
+@pytest.mark.parametrize("removal", ["down web", "down -v web", "compose rm -sf web"])
+def test_shell_names_outlast_the_last_service(laptop: Checkout, removal: str) -> None:
+    deploy_strict(laptop, REFERENCE)
+    laptop.shoal(removal)
+    laptop.cluster.wait(20)
+    assert EMPTIED in laptop.shoal("up --wait", 1)
+
+
+def test_stack_deploy_warns_that_it_ignores_the_strict_setting(laptop: Checkout) -> None:
+    deploy_strict(laptop, REFERENCE)
+    assert "does not cover `stack deploy`" in laptop.shoal("stack deploy -c compose.yaml shop")
+    laptop.shoal("stack strict off shop")
+    assert "does not cover" not in laptop.shoal("stack deploy -c compose.yaml shop")
