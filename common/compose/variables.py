@@ -92,6 +92,7 @@ class StoredVariables(NamedTuple):
     - `is_preview_group`: the name is that of a group, and not of a stack.
     - `is_preview_removing`: the response describes a former preview of this name, which is being removed.
     - `is_strict`: the stack has the setting of common/strict.py. A preview never has it.
+    - `checked_paths`: see manager/stacks/paths/checked_paths.py.
     - `access_error`: why the user cannot read the variables. Only the client fills it in.
     """
 
@@ -111,6 +112,7 @@ class StoredVariables(NamedTuple):
     is_preview_group: bool = False
     is_preview_removing: bool = False
     is_strict: bool = False
+    checked_paths: Mapping[str, bool] = {}
     access_error: str = ""
 
     @classmethod
@@ -133,6 +135,7 @@ class StoredVariables(NamedTuple):
             is_preview_group=body.get("IsPreviewGroup", False),
             is_preview_removing=body.get("IsPreviewRemoving", False),
             is_strict=body.get("IsStrict", False),
+            checked_paths=body.get("CheckedPaths", {}),
         )
 
     def to_json(self) -> StoredVariablesJson:
@@ -153,6 +156,7 @@ class StoredVariables(NamedTuple):
             "IsPreviewGroup": self.is_preview_group,
             "IsPreviewRemoving": self.is_preview_removing,
             "IsStrict": self.is_strict,
+            "CheckedPaths": self.checked_paths,
         }
 
     @property

@@ -125,6 +125,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     - `inactive`: services that no active profile enables. They stay unchanged if they exist.
     - `other_services`: those of another project (common/service_selection.py). They stay unless this one takes their place.
     - `always_enabled`: the services without profiles, if the command names services.
+    - `checked_paths`: see manager/stacks/paths/checked_paths.py.
     - `is_edit`: the project is an edited revision, which has all of the stack's services and none of their profiles.
     - `notes`: messages about the files to include in the plan.
     - `renew_volumes`: replaced tasks get new anonymous volumes. On a development node, the requested services are replaced.
@@ -192,6 +193,7 @@ class Deployment(Spec, frozen=True, kw_only=True):
     always_enabled: list[str] = []
     is_edit: bool = False
     data_store_tags: Literal["follow", "keep if strict", "keep"] = "follow"
+    checked_paths: dict[str, bool] = {}
 
 
 class ServiceProgress(Spec, frozen=True, kw_only=True):
@@ -363,6 +365,7 @@ class Stack(Object, frozen=True, kw_only=True):
     - `enabled_services`: see manager/stacks/services/enabled_services.py. Versions before 0.7.0 do not record them.
     - `projects`: see manager/stacks/services/projects.py. Versions before 0.8.0 do not record them.
     - `ended_jobs`: see manager/state/stacks/ended_jobs.py. Versions before 0.8.0 do not record them.
+    - `checked_paths`: see manager/stacks/paths/checked_paths.py. Versions before 0.8.0 do not record them.
     - `unapproved_user`: see manager/state/access/commit_inputs.py.
     - `reported_notes`: the notes that deploys do not repeat, by compose key (manager/stacks/deploys/reported_notes.py).
     - `is_new_follow`: no commit was deployed since the stack started to follow. Versions before 0.6.0 do not record it.
@@ -390,6 +393,7 @@ class Stack(Object, frozen=True, kw_only=True):
     enabled_services: list[str] | None = None
     projects: list[StackProject] = []
     ended_jobs: list[str] = []
+    checked_paths: dict[str, bool] = {}
 
     @property
     def current_revision(self) -> Revision:

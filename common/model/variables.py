@@ -75,11 +75,13 @@ class StackVariables(Object, frozen=True, kw_only=True):
     empty_files: list[str] = []  # the env files that were imported without variables, which a checkout can lack
     removed_services: list[RemovedService] = []  # see manager/stacks/services/removed_services.py
     is_strict: bool = False  # see common/strict.py
+    checked_paths: dict[str, bool] = {}  # see manager/stacks/paths/checked_paths.py
 
     @property
     def is_empty(self) -> bool:
         has_records = self.sealed_sources or self.removed_services or self.unapproved_user
-        return not (self.variables or self.empty_files or self.is_strict or has_records)
+        has_accepted_paths = any(self.checked_paths.values())
+        return not (self.variables or self.empty_files or self.is_strict or has_records or has_accepted_paths)
 
 
 class VariablesUpdate(Spec, frozen=True, kw_only=True):

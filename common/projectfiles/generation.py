@@ -43,7 +43,7 @@ class FileDelivery(NamedTuple):
     """Describes the files of one path that differ from the deployed ones, or are not in the registry.
 
     `location` is the path on this machine. The files are uploaded as `tag`. `combination` is the query of the request that then adds
-    the deployed files that this checkout lacks, if one is needed. `is_first_content` means that the cluster has no files of the path yet.
+    the deployed files that this checkout lacks, if one is needed.
     """
 
     path: str
@@ -55,11 +55,18 @@ class FileDelivery(NamedTuple):
     deployed_image: str
     is_changed: bool
     needs_upload: bool
-    is_first_content: bool = False
 
     @property
     def is_new(self) -> bool:
         return not self.deployed_image
+
+
+class SentPath(NamedTuple):
+    """Describes a path whose files come from this checkout, whether or not they have changed."""
+
+    path: str
+    location: str
+    has_deployed_files: bool
 
 
 @dataclass
@@ -76,12 +83,14 @@ class GenerationPlanner:
     check: CheckFiles
     is_followed: bool = False
     deliveries: list[FileDelivery] = field(default_factory=list)
+    sent_paths: list[SentPath] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
 
     def with_image(self, source: PathSource, content: PathContent) -> PathContent:
         if content.listing is not None:
+            self.sent_paths.append(SentPath(source.path, source.location, self._has_deployed_files(source)))
             return content._replace(image=self.choose_image(source, content, content.listing))
         if not source.location or source.policy in (DATA, SEED):
             return content
@@ -281,7 +290,6 @@ class GenerationPlanner:
             deployed_image=source.deployed.image,
             is_changed=image != source.deployed.image,
             needs_upload=not self._is_stored(image),
-            is_first_content=not self._has_deployed_files(source),
         )
         self.deliveries.append(delivery)
         return image

@@ -46,7 +46,7 @@ from common.projectfiles.deployed import (
     host_source,
     service_mounts,
 )
-from common.projectfiles.generation import FileDelivery, GenerationPlanner
+from common.projectfiles.generation import FileDelivery, GenerationPlanner, SentPath
 from common.projectfiles.host_data import find_host_data
 from common.projectfiles.layout import VolumeLayout, nearest_ancestor
 from common.projectfiles.listing import FileEntry
@@ -75,6 +75,7 @@ class ProjectPathPlan(NamedTuple):
     warnings: list[str]
     blockers: list[str]
     new_volumes: list[PathSource]
+    sent_paths: list[SentPath]
 
 
 def plan_project_paths(
@@ -152,6 +153,7 @@ class _MountPlanner:
             warnings=generations.warnings,
             blockers=generations.blockers,
             new_volumes=[],
+            sent_paths=generations.sent_paths,
         )
 
     def _find_separate_paths(self, writable: Collection[str]) -> set[str]:

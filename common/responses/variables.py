@@ -46,3 +46,4 @@ class StoredVariablesJson(TypedDict):
     IsPreviewGroup: NotRequired[bool]
     IsPreviewRemoving: NotRequired[bool]
     IsStrict: NotRequired[bool]
+    CheckedPaths: NotRequired[Mapping[str, bool]]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,7 +17,7 @@ from common.project_paths import display_path
 from common.strict import advise_strict
 
 if TYPE_CHECKING:
-    from common.projectfiles.generation import FileDelivery
+    from common.projectfiles.generation import FileDelivery, SentPath
 
 
 def check_outside_paths(checkout: Checkout, stack: DeployedStack) -> list[Finding]:
@@ -25,8 +26,9 @@ def check_outside_paths(checkout: Checkout, stack: DeployedStack) -> list[Findin
     if project.is_followed or stack.path_plan is None:
         return []
     boundary = _find_boundary(project)
-    uploads = filter(_is_first_upload, stack.path_plan.deliveries)
-    outside = [each for each in uploads if not Path(each.location).resolve().is_relative_to(boundary)]
+    uploaded = _list_uploaded_paths(stack.path_plan.deliveries)
+    new = (each for each in stack.path_plan.sent_paths if each.path in uploaded and not _is_accepted(project, each))
+    outside = [each for each in new if _is_outside(each, boundary)]
     if not outside:
         return []
 
@@ -39,6 +41,33 @@ def check_outside_paths(checkout: Checkout, stack: DeployedStack) -> list[Findin
     return [Finding(text, Severity.STOP if stack.is_strict else Severity.WARNING)]
 
 
+def describe_checked_paths(project: ComposeProject, stack: DeployedStack) -> dict[str, bool]:
+    """Return the record (manager/stacks/paths/checked_paths.py) for a deploy that has passed the check."""
+    if stack.path_plan is None:
+        return {}
+    if project.is_followed:
+        return {each.path: False for each in stack.path_plan.sent_paths}
+
+    boundary = _find_boundary(project)
+    uploaded = _list_uploaded_paths(stack.path_plan.deliveries)
+    checked = {}
+    for each in stack.path_plan.sent_paths:
+        if not _is_outside(each, boundary):
+            checked[each.path] = False
+        elif each.path in uploaded or _is_accepted(project, each):
+            checked[each.path] = True
+    return checked
+
+
+def _is_accepted(project: ComposeProject, sent: SentPath) -> bool:
+    """If a path has files but no record, a release before 0.8.0 has uploaded them."""
+    return project.compose.variables.stored.checked_paths.get(sent.path, sent.has_deployed_files)
+
+
+def _is_outside(sent: SentPath, boundary: Path) -> bool:
+    return not Path(sent.location).resolve().is_relative_to(boundary)
+
+
 def _find_boundary(project: ComposeProject) -> Path:
     """A repository of dotfiles in the home directory is not the project's."""
     directory = Path(project.compose.directory).resolve()
@@ -48,11 +77,14 @@ def _find_boundary(project: ComposeProject) -> Path:
     return root
 
 
-def _is_first_upload(delivery: FileDelivery) -> bool:
+def _list_uploaded_paths(deliveries: Iterable[FileDelivery]) -> set[str]:
+    return {delivery.path for delivery in deliveries if delivery.needs_upload and _has_content(delivery)}
+
+
+def _has_content(delivery: FileDelivery) -> bool:
     from common.projectfiles.listing import DIRECTORY  # most deploys send no paths
 
-    has_content = any(entry.kind != DIRECTORY and entry.size for entry in delivery.listing.values())
-    return delivery.is_first_content and delivery.needs_upload and has_content
+    return any(entry.kind != DIRECTORY and entry.size for entry in delivery.listing.values())
 
 
 def _advise(project: ComposeProject, stack: DeployedStack) -> str:

@@ -17,6 +17,7 @@ from cli.stack.checkout.origin import describe_origin
 from cli.stack.checkout.shared_images import find_image_building_services, with_built_image_mounts
 from cli.stack.checkout.sources import mark_untracked_secrets, with_sources
 from cli.stack.checkout.user import deploying_user
+from cli.stack.checks.outside_paths import describe_checked_paths
 from cli.stack.commit.plan import read_deploy_error
 from cli.stack.deployed.backup_notes import find_backup_notes
 from cli.stack.deployed.node import DeployTargetNode
@@ -74,6 +75,8 @@ def build_deployment(checkout: Checkout, stack: DeployedStack, built: Mapping[st
     }
     if project.options.services:
         origin["AlwaysEnabled"] = [key for key, each in project.compose["services"].items() if not each.get("profiles")]
+    if checked_paths := describe_checked_paths(project, stack):
+        origin["CheckedPaths"] = checked_paths
     if stack.other_services:
         origin["OtherServices"] = sorted(stack.other_services)
     if project.remove_orphans:

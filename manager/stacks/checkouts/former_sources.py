@@ -19,6 +19,7 @@ from common.model.feature_gates import STACK_VARIABLES
 from common.one_off import ONE_OFF_LABEL
 from common.volume_retention import VolumeScope, deletes_attached_volumes
 from manager.stacks.checkouts.deployed_sources import describe_sources
+from manager.stacks.paths.checked_paths import CheckedPaths, read_checked_paths
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.strict import is_stack_strict
 from manager.stacks.variables.variable_scope import find_scope_to_record, find_variables_record, record_variable_scope
@@ -56,11 +57,14 @@ def find_former_sources(view: StoreView, name: str, vault: Vault) -> SourcesByOb
 def record_stack_removal(
     view: StoreView, name: str, vault: Vault, *, removes_volumes: bool, scope: VolumeScope | None = None
 ) -> list[Change]:
-    """Return the changes after which the sources and the variables' scope no longer depend on the stack's revisions."""
+    """Return the changes after which the sources, the checked paths and the variables' scope no longer depend on the stack's revisions."""
     sources = {} if removes_volumes and scope is None else _find_sources_to_keep(view, name, vault)
     if removes_volumes:
         sources = {owner: source for owner, source in sources.items() if _keeps_data(name, owner, scope)}
-    return _record_sources(view, name, vault, sources, unset=_list_unset_variables(view, name, vault))
+
+    forgets_paths = removes_volumes and not is_stack_strict(view, name)
+    paths = {} if forgets_paths else read_checked_paths(view, name)
+    return _record_sources(view, name, vault, sources, paths, unset=_list_unset_variables(view, name, vault))
 
 
 def record_service_removal(view: StoreView, name: str, vault: Vault, removed: Collection[str]) -> list[Change]:
@@ -70,15 +74,20 @@ def record_service_removal(view: StoreView, name: str, vault: Vault, removed: Co
         return record_variable_scope(view, name, vault)
 
     sources = _select_shell_names(_find_sources_to_keep(view, name, vault)) | find_former_sources(view, name, vault)
-    return _record_sources(view, name, vault, sources)
+    return _record_sources(view, name, vault, sources, read_checked_paths(view, name))
 
 
 def _record_sources(
-    view: StoreView, name: str, vault: Vault, sources: SourcesByObject, unset: list[str] | None = None
+    view: StoreView,
+    name: str,
+    vault: Vault,
+    sources: SourcesByObject,
+    paths: CheckedPaths,
+    unset: list[str] | None = None,
 ) -> list[Change]:
     record = find_variables_record(view, name)
     if record is None:
-        if not sources or not can_create_record(view, name):
+        if not (sources or any(paths.values())) or not can_create_record(view, name):
             return []
         record = create_variables_record(view, name)
 
@@ -86,6 +95,7 @@ def _record_sources(
     updated = replace(
         record,
         sealed_sources=sealed,
+        checked_paths=paths,
         scope=find_scope_to_record(view, record, vault),
         unset_at_removal=record.unset_at_removal if unset is None else unset,
     )

@@ -13,6 +13,7 @@ from common.model.stack import VariableTemplate
 from manager.stacks.checkouts.deployed_sources import describe_sources
 from manager.stacks.checkouts.former_sources import find_former_sources
 from manager.stacks.deploys.stale_deploy import identify_revision
+from manager.stacks.paths.checked_paths import read_checked_paths
 from manager.stacks.revisions import find_stack, unseal_templates
 from manager.stacks.strict import is_stack_strict
 from manager.stacks.variables.variable_scope import find_variable_scope, find_variables_record, list_inherited_names
@@ -53,6 +54,7 @@ def describe_stored_variables(view: StoreView, name: str, vault: Vault) -> Store
         is_preview_group=find_preview_group(view, name) is not None,
         is_preview_removing=preview is not None and preview.pending_delete,
         is_strict=is_stack_strict(view, name),
+        checked_paths=read_checked_paths(view, name),
     )
 
 

@@ -43,6 +43,7 @@ from manager.stacks.networks.replaced_networks import (
     leave_replaced_networks,
 )
 from manager.stacks.paths.bind_mounts import keep_services_with_bind_mounts
+from manager.stacks.paths.checked_paths import record_checked_paths
 from manager.stacks.paths.former_files import release_redeployed_files
 from manager.stacks.paths.path_histories import with_path_histories
 from manager.stacks.paths.project_paths import nest_project_volumes
@@ -164,6 +165,7 @@ def plan_deploy(
         revised = replace(revised, files=before.files)  # including those that a rollback has left unmounted
     revised = record_removed_services(view, planner.planned_view, revised)
     revised = record_enabled_services(planner.planned_view, before, revised, requested, is_from_files=is_from_files)
+    revised = record_checked_paths(revised, requested.checked_paths)
     failover_notes = _describe_blocked_failovers(planner.planned_view, revised, prepared)
     revised = record_reported_notes(planner.planned_view, revised, prepared.services, failover_notes)
 

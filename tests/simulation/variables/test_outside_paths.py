@@ -1,10 +1,14 @@
 """Tests that files from outside the repository are not uploaded unnoticed."""
 
+import shutil
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
+from common.model import Stack
+from manager.store.base import PutObject
 from tests.harness.git_repository import GitRepository
 from tests.simulation.variables.checkout import Checkout, decline
 
@@ -100,3 +104,50 @@ def test_without_the_setting_a_terminal_is_asked_and_a_script_is_advised(laptop:
 
     output = laptop.shoal("up --wait")
     assert output.index(UPLOAD) < output.index(ADVICE) < output.index("Sending")
+
+
+@pytest.mark.parametrize("removal", ["down", "down -v", "down web"])
+def test_accepted_path_holds_after_down_and_in_another_home(
+    strict: Checkout, keys: Path, tmp_path: Path, removal: str
+) -> None:
+    fill(keys)
+    mount(strict, "~/.aws:/keys:ro")
+    strict.shoal("up --wait --yes")
+    strict.shoal(removal)
+    strict.cluster.wait(20)
+
+    clone = Checkout(strict.cluster, tmp_path / "clone")
+    mount(clone, "~/.aws:/keys:ro")
+    fill(tmp_path / "other/.aws", "2")
+    with patch.dict("os.environ", HOME=str(tmp_path / "other")):
+        assert UPLOAD not in clone.shoal("up --wait")
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize("volume", ["./conf:/conf:ro", "./conf:/conf"])
+def test_deployed_directory_that_becomes_a_link_stops(
+    strict: Checkout, keys: Path, volume: str, is_removed: bool
+) -> None:
+    fill(keys, "2")
+    fill(strict.directory / "conf")
+    mount(strict, volume)
+    strict.shoal("up --wait")
+    if is_removed:
+        strict.shoal("down")
+
+    shutil.rmtree(strict.directory / "conf")
+    (strict.directory / "conf").symlink_to(keys)
+    assert UPLOAD in strict.shoal("up --wait", 1)
+
+
+def test_path_that_an_earlier_release_uploaded_is_accepted(strict: Checkout, keys: Path) -> None:
+    fill(keys)
+    mount(strict, "~/.aws:/keys:ro")
+    strict.shoal("up --wait --yes")
+    (stack,) = strict.cluster.world.view.all(Stack)
+    strict.cluster.world.commit(PutObject(replace(stack, checked_paths={})))
+
+    fill(keys, "2")
+    assert UPLOAD not in strict.shoal("up --wait")
+    strict.shoal("down")
+    assert UPLOAD not in strict.shoal("up --wait")
