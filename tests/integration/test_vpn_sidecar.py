@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -122,8 +123,8 @@ class VpnSite:
         cluster.until(lambda: (self.find_group() or (None, previous))[1] != previous, "the group runs", timeout=TIMEOUT)
         count = self.count_tunneled_pings()
         cluster.until(lambda: self.count_tunneled_pings() > count + 20, "pings use the tunnel", timeout=TIMEOUT)
-        url = f"http://{self.manager.ip}:8080/"
-        cluster.until(lambda: "hello" in self.lab.outside("curl", "-fsm3", "--noproxy", "*", url), "the port responds")
+        url = f"http://{self.manager.ip}:8080/"  # the responses to OUTSIDE would enter the tunnel
+        cluster.until(lambda: "hello" in self.manager.run("curl", "-fsm3", "--noproxy", "*", url), "the port responds")
         group = self.find_group()
         assert group is not None
         return group
@@ -145,7 +146,7 @@ def capture_leaks(cluster_lab: ClusterLab, path: Path) -> Iterator[Callable[[], 
         until(lambda: "listening on" in errors.read_text(), "tcpdump listens")
         yield path.read_text
     finally:
-        os.killpg(process.pid, 9)
+        os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 
 
