@@ -43,9 +43,7 @@ def with_side_effects(view: StoreView, deploy: PlannedDeploy) -> PlannedDeploy:
     )
     for placement, target in _find_volume_moves(planned, changed):
         moves.append(PlannedMove(volume=placement.spec.name, node=node_name(target)))
-        users = [*_find_volume_users(planned, placement)]
-        restarts += users
-        restarts += (member for user in users for member in _find_member_tasks(planned, user))
+        restarts += _find_volume_users(planned, placement)
 
     notes = [
         f"volume {move.volume} moves to node {move.node}, where its services can run with all their volumes"
@@ -85,7 +83,9 @@ def _find_volume_moves(planned: StoreView, changed: list[Service]) -> Iterator[t
 def _find_volume_users(planned: StoreView, placement: VolumePlacement) -> Iterator[_Restart]:
     for task in filter(should_task_run, planned.find(Task, "node", placement.primary)):
         if task_mounts_volume(planned, task, placement.spec.name):
-            yield _Restart(task, f"volume {placement.spec.name} moves")
+            user = _Restart(task, f"volume {placement.spec.name} moves")
+            yield user
+            yield from _find_member_tasks(planned, user)
 
 
 def _find_evicted_tasks(planned: StoreView, changed: list[Service]) -> Iterator[_Restart]:
