@@ -86,6 +86,7 @@ async def test_first_line_is_a_full_snapshot(manager: Api) -> None:
         "port_problem": "",
         "restarts": None,
         "host_ports": [],
+        "excused": False,
         "created": 0,
         "updated": 0,
     }
