@@ -1,6 +1,7 @@
 """Decides how a deployed service relates to a command's files, from the manual's rules and the recorded deploys alone."""
 
 from tests.comparison.history import NodeHistory
+from tests.comparison.project import MAIN_FILE
 
 
 def is_orphan(service: str, node: NodeHistory) -> bool:
@@ -28,6 +29,14 @@ def has_running_project(service: str, node: NodeHistory) -> bool:
     published = {each for each in node.enabled if node.before.ports.get(each)}
     running = filter(node.command.is_in_project, {*node.before.running, *node.now.running, *published})
     return any(files & _find_files(each, node) for each in running)
+
+
+def list_main_project(service: str, node: NodeHistory) -> set[str]:
+    """Return the services of the service's project, if that has the default file or is the stack's only one."""
+    files = _add_files_deployed_together(set(_find_files(service, node)), node)
+    deployed = set(filter(node.command.is_in_project, node.deploys))
+    members = {each for each in deployed if files & _find_files(each, node)}
+    return members if MAIN_FILE in files or members == deployed else set()
 
 
 def _find_files(service: str, node: NodeHistory) -> frozenset[str]:

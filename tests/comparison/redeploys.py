@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.comparison.command import split_service_name
 from tests.comparison.deploys import Deploy
 from tests.comparison.history import NodeHistory
-from tests.comparison.ownership import has_running_project
+from tests.comparison.ownership import has_running_project, list_main_project
 from tests.comparison.project import RESTORE_JOB
 
 
@@ -53,7 +53,13 @@ def plan_rollback(node: NodeHistory, stack: str, distance: int, password: str) -
 
 def is_job_due(job: str, node: NodeHistory) -> bool:
     """Return whether a command without files may run the finished job again."""
-    return job in node.enabled and has_running_project(job, node)
+    if job not in node.enabled:
+        return False
+    main_project = list_main_project(job, node)
+    if main_project and node.command.is_start_without_files:
+        return True
+    has_main_server = bool(main_project & node.enabled - {job})  # it counts even while it is stopped
+    return has_main_server or has_running_project(job, node)
 
 
 def _list_deploys(node: NodeHistory, stack: str) -> dict[str, Deploy]:
