@@ -9,7 +9,7 @@ from typing import NamedTuple
 from common.model import ContainerSpec, TaskSpec
 from common.project_paths import is_files_image
 from common.specs.bind_mounts import (
-    can_hold_data,
+    is_within,
     mount_host_path,
     normalize_host_path,
     reported_host_paths,
@@ -19,13 +19,18 @@ from common.specs.project_mounts import mounted_images
 
 IMAGE_KEY_PREFIX = "image:"
 
+# Every node has its own, and their content says nothing about its hardware.
+_NON_DEVICES = (
+    "/dev/shm", "/dev/mqueue", "/dev/hugepages", "/dev/pts", "/dev/log", "/dev/fd", "/dev/stdin", "/dev/stdout", "/dev/stderr",
+)  # fmt: skip
+
 
 class ItemKind(IntEnum):
-    """Orders the kinds by importance. A task cannot start without the first two."""
+    """Orders the kinds by importance. Data comes first, because a task that cannot start does less harm than one that starts empty."""
 
-    IMAGE = 0
-    DEVICE = 1
-    WRITABLE_PATH = 2
+    WRITABLE_PATH = 0
+    IMAGE = 1
+    DEVICE = 2
     READ_ONLY_PATH = 3
 
 
@@ -65,7 +70,7 @@ def list_host_items(template: TaskSpec, *, has_one_replica: bool) -> list[HostIt
 def list_container_items(container: ContainerSpec) -> list[HostItem]:
     """Return the image and the devices, without reading the mounts."""
     paths = (normalize_host_path(device.path_on_host) for device in container.devices)
-    devices = [HostItem(ItemKind.DEVICE, path) for path in paths if path.startswith("/")]
+    devices = [HostItem(ItemKind.DEVICE, path) for path in paths if _can_be_device(path)]
     return [*_never_pulled_images(container, (container.image,)), *devices]
 
 
@@ -84,4 +89,8 @@ def _is_deployed_build(image: str) -> bool:
 def _mounted_devices(container: ContainerSpec) -> list[HostItem]:
     """Return the devices that are bind-mounted, as is common for privileged containers."""
     paths = map(mount_host_path, container.mounts)
-    return [HostItem(ItemKind.DEVICE, path) for path in paths if path.startswith("/dev/") and not can_hold_data(path)]
+    return [HostItem(ItemKind.DEVICE, path) for path in paths if path.startswith("/dev/") and _can_be_device(path)]
+
+
+def _can_be_device(path: str) -> bool:
+    return path.startswith("/") and not is_within(path, _NON_DEVICES)

@@ -120,6 +120,22 @@ def test_bind_mounted_device_counts_as_a_device() -> None:
     assert deploy(cluster(c=[DEVICE]), replace(spec(), task_template=TaskSpec(container_spec=container))) == ["c"]
 
 
+@pytest.mark.parametrize("path", ["/dev/shm", "/dev/mqueue/", "/dev/hugepages", "/dev/log"])
+def test_path_below_dev_that_is_no_device_restricts_nothing(path: str) -> None:
+    sim = cluster()
+    for id, state in zip(NODES, (PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY), strict=True):
+        describe(sim, id, host_paths={path.rstrip("/"): state})
+    container = ContainerSpec(
+        image="web:1", mounts=[Mount(type="bind", source=path, target=path)], devices=[DeviceMapping(path_on_host=path)]
+    )
+    assert deploy(sim, replace(spec(replicas=3), task_template=TaskSpec(container_spec=container))) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("key", [DEVICE, MEDIA, IMAGE])
+def test_existing_data_outranks_other_items(key: str) -> None:
+    assert deploy(cluster(b=[DATA], c=[key]), spec(DATA, key)) == ["b"]
+
+
 def test_shared_path_restricts_nothing() -> None:
     sim = cluster(c=[MEDIA])
     sim.commit(PutObject(replace(sim.view.get(Cluster, "cluster"), shared_paths=["/srv"])))
@@ -137,7 +153,7 @@ def test_constraints_win_over_items() -> None:
 
 
 def test_items_on_different_nodes_are_ranked_instead_of_blocking_the_task() -> None:
-    assert deploy(cluster(a=[MEDIA], b=[DATA], c=[DEVICE]), spec(*KEYS)) == ["c"]
+    assert deploy(cluster(a=[MEDIA], b=[DATA], c=[DEVICE]), spec(MEDIA, DEVICE)) == ["c"]
     assert deploy(cluster(a=[MEDIA], b=[DEVICE], c=[DEVICE, MEDIA]), spec(*KEYS)) == ["c"]
 
 
