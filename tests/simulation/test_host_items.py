@@ -187,6 +187,23 @@ def test_node_that_cannot_report_is_neither_awaited_nor_excluded(cause: str) -> 
     assert deploy(sim, spec(key, replicas=2, max_replicas=1)) == ["a", "c"]
 
 
+@pytest.mark.parametrize("key", KEYS)
+@pytest.mark.parametrize("is_hung", [False, True])
+def test_node_without_a_result_outranks_those_that_lack_the_item(key: str, is_hung: bool) -> None:
+    sim = cluster(c=None)
+    describe(sim, "c", unchecked_host_paths=[key] if is_hung else [])
+    deploy(sim, spec(key))
+    sim.advance(REPORT_TIMEOUT.total_seconds() + 0.1)
+    assert nodes_of(sim) == ["c"]
+
+
+def test_node_that_may_have_the_data_outranks_one_with_the_device() -> None:
+    sim = cluster(a=[DEVICE], c=None)
+    deploy(sim, spec(DATA, DEVICE))
+    sim.advance(REPORT_TIMEOUT.total_seconds() + 0.1)
+    assert nodes_of(sim) == ["c"]
+
+
 def test_task_without_items_or_without_a_choice_does_not_wait() -> None:
     sim = cluster(a=None, b=None, c=None)
     assert deploy(sim, spec(name="plain")) == ["a"]
@@ -317,6 +334,13 @@ def test_first_member_of_a_group_starts_where_a_later_one_has_its_item(first: Se
     assert nodes_of(sim, "db") == []
 
     report(sim, "c", DEVICE)
+    sim.advance(60)
+    assert nodes_of(sim, "db") == nodes_of(sim) == ["c"]
+
+
+def test_loopback_group_starts_on_the_node_that_may_have_its_data() -> None:
+    sim = cluster(c=None)
+    deploy_in_order(sim, with_loopback_port(spec(name="db"), 81), with_loopback_port(spec(DATA), 82))
     sim.advance(60)
     assert nodes_of(sim, "db") == nodes_of(sim) == ["c"]
 

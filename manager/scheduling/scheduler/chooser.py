@@ -138,13 +138,14 @@ class NodeChooser:
         return tiers
 
     def _split_by_items(self) -> list[Sequence[NodeLoad]]:
-        """Return the nodes that have reported the required items, followed by the others."""
+        """Group the nodes by what they have reported about the items, best first."""
         items = self._affinity.items
-        if items is None or not items.states:
+        if items is None or not items.group_items:
             return [self._ready]
-        confirmed = [load for load in self._ready if items.is_confirmed_on(load.node)]
-        others = [load for load in self._ready if not items.is_confirmed_on(load.node)]
-        return [confirmed, others]
+        by_rank: dict[tuple[int, ...], list[NodeLoad]] = {}
+        for load in self._ready:
+            by_rank.setdefault(items.rank_node(load.node), []).append(load)
+        return [by_rank[rank] for rank in sorted(by_rank)]
 
     def _build_tree(self, loads: Sequence[NodeLoad]) -> SpreadTreeBranch | SpreadTreeLeaf:
         return build_spread_tree(self._service_id, loads, spread_labels(self._spec), self._faulty_nodes)

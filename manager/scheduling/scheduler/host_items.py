@@ -6,8 +6,9 @@ Every node reports the state of all services' items (worker/agent/volumes/host_p
 2. Any other item is required if an eligible node has it. A writable path counts only if it has content.
 3. The items of a hard-linked group apply to all of its members, because the first task that starts decides for the others.
 4. Items are considered in order of importance. One is dropped if no node has it together with the earlier ones.
-5. A node that has not reported an item is not excluded, but is chosen last. The scheduler waits up to REPORT_TIMEOUT for it.
-6. So is the node on which the slot has already started without a read-only path.
+5. A node that has not reported an item is not excluded. It ranks below the nodes that have the item, and above those that lack it.
+   The scheduler waits up to REPORT_TIMEOUT for the report.
+6. The node on which the slot has already started without a read-only path is not excluded either.
 
 Pins and existing volumes take precedence over all of this (manager/scheduling/scheduler/pins.py).
 """
@@ -36,6 +37,7 @@ from manager.store.host_path_keys import declared_host_items
 
 REPORT_TIMEOUT = timedelta(seconds=5)  # from the task's creation
 _RANKS = {PATH_MISSING: 0, PATH_EMPTY: 1, PATH_NON_EMPTY: 2}
+_PRESENT, _UNKNOWN, _ABSENT = range(3)
 
 
 class ItemRequirement(NamedTuple):
@@ -46,6 +48,7 @@ class ItemRequirement(NamedTuple):
     - `own_items`: the service's own items. Only they are named in messages, because the others may belong to another stack.
     - `pin`: locates the slot, if it has started.
     - `candidates`: the eligible nodes that pass rule 1.
+    - `group_items`: the items of the whole group, required or not, in order of importance.
     """
 
     recorded: PathRequirement | None
@@ -53,6 +56,7 @@ class ItemRequirement(NamedTuple):
     own_items: Sequence[HostItem] = ()
     pin: SlotPin | None = None
     candidates: Sequence[Node] = ()
+    group_items: Sequence[HostItem] = ()
 
     def accepts(self, node: Node) -> bool:
         if self.recorded and self.recorded.find_lacking_path(node):
@@ -62,6 +66,16 @@ class ItemRequirement(NamedTuple):
     def is_confirmed_on(self, node: Node) -> bool:
         """Return whether the node has reported all required items."""
         return all(_has_item(node, item, state) for item, state in self.states.items())
+
+    def rank_node(self, node: Node) -> tuple[int, ...]:
+        """Apply rule 5. Lower is better."""
+        return tuple(self._rank_item(node, item) for item in self.group_items)
+
+    def _rank_item(self, node: Node, item: HostItem) -> int:
+        if item.key not in node.description.host_paths:
+            return _UNKNOWN
+        is_present = item in self.states and _has_item(node, item, self.states[item])
+        return _PRESENT if is_present else _ABSENT
 
     def is_known_to_lack_item(self, node: Node) -> bool:
         return any(_lacks_item(node, item, state) for item, state in self.states.items())
@@ -129,7 +143,8 @@ def find_item_requirement(view: StoreView, service: Service, slot: int, template
     eligible = _find_eligible_nodes(view, group, template)
     candidates = [node for node in eligible if not recorded or not recorded.find_lacking_path(node)]
     states = select_required_states(items, candidates)
-    return ItemRequirement(recorded, states, own_items, current_slot_pin(view, service, slot), candidates)
+    pin = current_slot_pin(view, service, slot)
+    return ItemRequirement(recorded, states, own_items, pin, candidates, sorted(items))
 
 
 def has_host_items(view: StoreView, service: Service, slot: int, node: Node) -> bool:

@@ -61,6 +61,9 @@ def _prefer_items_of_neighbors(view: StoreView, service: Service, affinity: Node
     nodes = [node for id in affinity.preferred if (node := view.get(Node, id)) and node.spec.availability == "active"]
     if not affinity.report_wait and is_report_outstanding(nodes, items):
         affinity = affinity._replace(report_wait=_GROUP_WAIT)
-    requirement = ItemRequirement(None, select_required_states(items, nodes), candidates=nodes)
-    holders = frozenset(node.id for node in requirement.list_holders())
-    return affinity._replace(preferred=holders or affinity.preferred)
+    requirement = ItemRequirement(None, select_required_states(items, nodes), group_items=sorted(items))
+    usable = (node for node in nodes if node.status.is_in_service and requirement.accepts(node))
+    ranks = {node.id: requirement.rank_node(node) for node in usable}
+    best_rank = min(ranks.values(), default=None)
+    best = frozenset(id for id, rank in ranks.items() if rank == best_rank)
+    return affinity._replace(preferred=best or affinity.preferred)
