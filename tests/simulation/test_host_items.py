@@ -254,6 +254,30 @@ def test_drain_moves_a_task_to_another_node_with_its_item(volume: str) -> None:
     assert nodes_of(sim) == ["c"]
 
 
+def run_volume_rounds(sim: Simulation, volume: SimulatedVolume) -> None:
+    for _ in range(6):
+        volume.run_round()
+        sim.advance(40)
+
+
+@pytest.mark.parametrize("key", [DEVICE, IMAGE])
+def test_volume_stays_on_the_only_node_with_an_item_until_a_constraint_excludes_it(key: str) -> None:
+    sim = cluster(a=[key])
+    deploy(sim, spec(key, volume="data"))
+    volume = SimulatedVolume(sim)
+    sim.set_node("a", availability="drain")
+    run_volume_rounds(sim, volume)
+    assert volume.placement.primary == "a"
+
+    sim.set_node("a", availability="active")
+    run_volume_rounds(sim, volume)
+    assert nodes_of(sim) == ["a"]
+
+    sim.update("web", spec(key, volume="data", constraints=["node.id==b"]))
+    run_volume_rounds(sim, volume)
+    assert volume.placement.primary == "b"
+
+
 @pytest.mark.parametrize("key", KEYS)
 def test_running_task_stays_when_another_node_gets_its_item(key: str) -> None:
     sim = cluster()

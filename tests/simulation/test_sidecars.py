@@ -454,6 +454,29 @@ def test_admin_cannot_unknowingly_give_privileges_to_a_users_sharer() -> None:
     assert cluster.up(vpn=service(privileged=True), app=sharer(key="pid")).changed
 
 
+@pytest.mark.parametrize("change", [{"availability": "drain"}, {"state": "down"}], ids=["drain", "failover"])
+@pytest.mark.parametrize("holders", ["ab", "ac", "a"])
+def test_volume_follows_the_device_of_another_member(change: dict[str, str], holders: str) -> None:
+    cluster = Servers()
+    for node in NODES:
+        state = PATH_NON_EMPTY if node in holders else PATH_MISSING
+        edit_node(cluster, node, "description", host_paths={"/dev/net/tun": state})
+    cluster.up(REPLICATED, vpn=service(devices=["/dev/net/tun:/dev/net/tun"]), app=sharer(volumes=["data:/data"]))
+    volume = SimulatedVolume(cluster, "shop_data")
+    replicate(volume)
+
+    cluster.set_node("a", **change)
+    for _ in range(6):
+        if "availability" in change:
+            replicate(volume)
+        cluster.advance(40)
+
+    if holders == "a":
+        assert (volume.placement.primary == "a") == ("availability" in change)
+    else:
+        assert cluster.node_of("vpn", "app") == holders[1]
+
+
 @pytest.mark.parametrize(
     ("logging", "is_linked"),
     [

@@ -167,6 +167,10 @@ def list_start_items(service: Service) -> list[HostItem]:
     return [item for item in list_container_items(container) if item.name not in service.image_copies]
 
 
+def has_start_item(node: Node, item: HostItem) -> bool:
+    return _has_item(node, item, PATH_NON_EMPTY)
+
+
 def count_missing_items(node: Node, items: Iterable[HostItem]) -> int:
     return sum(node.description.host_paths.get(item.key) == PATH_MISSING for item in items)
 

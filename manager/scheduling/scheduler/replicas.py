@@ -16,7 +16,7 @@ from common.model.shared import Mount
 from common.specs.host_items import HostItem
 from common.text.sizes import format_size
 from manager.scheduling.scheduler.filters import node_filters_for_task, node_satisfies_placement
-from manager.scheduling.scheduler.host_items import count_missing_items, list_start_items
+from manager.scheduling.scheduler.host_items import count_missing_items, has_start_item, list_start_items
 from manager.scheduling.scheduler.pins import find_volume_anchor
 from manager.scheduling.scheduler.placement import node_label_value, spread_labels
 from manager.scheduling.scheduler.read_only_paths import find_volume_path_requirements, has_read_only_paths
@@ -68,13 +68,30 @@ def _satisfies_users(placement: VolumePlacement, node: Node, users: Iterable[tup
 
 def can_be_primary(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
     """Return whether all services that use the volume could follow it to the node. A replica needs only their constraints."""
-    users = _find_followers(view, placement)
-    return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
+    return _can_users_follow(view, placement, node, _find_followers(view, placement))
 
 
 def _can_be_primary_without_idle_readers(view: StoreView, placement: VolumePlacement, node: Node) -> bool:
-    users = _find_failover_followers(view, placement)
-    return _suits_users(view, placement, node, users) and not find_volume_anchor(view, placement.spec.name, node.id)
+    return _can_users_follow(view, placement, node, _find_failover_followers(view, placement))
+
+
+def _can_users_follow(
+    view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
+) -> bool:
+    if not _suits_users(view, placement, node, users) or _lacks_item_of_primary(view, placement, node, users):
+        return False
+    return not find_volume_anchor(view, placement.spec.name, node.id)
+
+
+def _lacks_item_of_primary(
+    view: StoreView, placement: VolumePlacement, node: Node, users: Sequence[tuple[Service, Mount]]
+) -> bool:
+    """Return whether a move would take the users away from a device or an image that they need. Their constraints win."""
+    primary = view.get(Node, placement.primary)
+    if primary is None or primary.id == node.id or not _satisfies_users(placement, primary, users):
+        return False
+    items = (item for service, _ in users for item in list_start_items(service))
+    return count_missing_items(node, (item for item in items if has_start_item(primary, item))) > 0
 
 
 def _suits_users(
@@ -216,8 +233,8 @@ def select_next_primary(view: StoreView, group: Sequence[VolumePlacement], exclu
 
 
 def _list_user_items(view: StoreView, group: Iterable[VolumePlacement]) -> list[HostItem]:
-    """Return the images and devices without which the users of these volumes cannot start."""
-    users = (service for placement in group for service, _ in services_pinned_to_volume(view, placement.spec.name))
+    """Return the images and devices without which the services that follow these volumes cannot start."""
+    users = (service for placement in group for service, _ in _find_followers(view, placement))
     return [*{item for service in users for item in list_start_items(service)}]
 
 
