@@ -67,7 +67,7 @@ from manager.validation.references import (
 from manager.validation.service import check_service_spec, is_same_service_mode
 from manager.validation.service_limits import check_service_limits, check_service_size
 from manager.validation.shared_middlewares import record_middleware_roles, stack_of
-from manager.validation.sidecars import check_sidecar_group
+from manager.validation.sidecars import check_confined_version, check_sidecar_group
 from manager.validation.slot_pins import check_data_placement
 from manager.validation.stack_aliases import hide_aliases_on_shared_networks
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
@@ -142,7 +142,7 @@ def _admit_spec(
         authorize_spec(view, current, spec, identity)
 
     # 6. Keep tasks with their group and their data. This comes last, because the errors name other services and nodes.
-    check_sidecar_group(view, spec, old, identity)
+    check_sidecar_group(view, spec, old, identity, is_stack_deploy=planned is not None)
     check_data_placement(view, spec, current)
     return spec
 
@@ -220,6 +220,8 @@ def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, ident
     """Restore an earlier spec, without waiting for dependencies. This is one step of manager/loops/updates/rollback.py."""
     spec = _readmit_spec(view, target, service, identity, keeps_limits=service.fallback is not None)
     check_image_restorable(view, spec, service.spec)
+    if identity.role != DEPLOY and not is_same_task_template(spec.task_template, service.spec.task_template):
+        check_confined_version(view, spec)  # a deploy user's own request has been authorized
     version = service.fallback.spec_version if service.fallback else None
     restored = with_policy(apply_service_spec(service, spec, restored_version=version))
     check_task_count(view, service, restored)

@@ -13,7 +13,13 @@ from common.model.feature_gates import SIDECARS
 from common.specs.graph import shortest_path
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.previews.previews import find_group_of_stack
-from manager.state.tasks.sidecars import find_owner, list_other_members, list_sharers
+from manager.state.tasks.sidecars import (
+    find_owner,
+    list_connected_services,
+    list_live_tasks,
+    list_other_members,
+    list_sharers,
+)
 from manager.state.tasks.slots import desired_replicas, service_mode_name
 from manager.store.base import StoreView
 from manager.validation.confinement_policy import ConfinementPolicy
@@ -23,7 +29,9 @@ from manager.validation.version_skew import check_managers_support
 _MAX_CYCLE_SEARCH = 1000  # services
 
 
-def check_sidecar_group(view: StoreView, spec: ServiceSpec, old: ServiceSpec, identity: Caller) -> None:
+def check_sidecar_group(
+    view: StoreView, spec: ServiceSpec, old: ServiceSpec, identity: Caller, *, is_stack_deploy: bool
+) -> None:
     """Raise ShoalError if the spec would break the rules of a group that it belongs to."""
     service = Service(id="", spec=spec)
     for sharer in list_sharers(view, service):
@@ -31,7 +39,7 @@ def check_sidecar_group(view: StoreView, spec: ServiceSpec, old: ServiceSpec, id
     if list_group_owner_names(spec):
         _check_sharer(view, spec, old)
     if identity.role != DEPLOY and spec.task_template != old.task_template:
-        _check_users_gain_nothing(view, service, old)
+        _check_users_gain_nothing(view, service, old, is_stack_deploy=is_stack_deploy)
 
 
 def _check_sharer(view: StoreView, spec: ServiceSpec, old: ServiceSpec) -> None:
@@ -82,23 +90,69 @@ def _find_unmet_requirement(owner: ServiceSpec, sharer: ServiceSpec) -> str:
     return ""
 
 
-def _check_users_gain_nothing(view: StoreView, service: Service, old: ServiceSpec) -> None:
-    """Raise Conflict if an admin's change would put a deploy user's code next to a setting that the role forbids."""
-    stack = stack_of(service.spec)
-    confined = [member for member in list_other_members(view, service) if member.spec.confined]
-    if not confined or find_group_of_stack(view, stack):
+def _check_users_gain_nothing(view: StoreView, service: Service, old: ServiceSpec, *, is_stack_deploy: bool) -> None:
+    """Raise Conflict if an admin's change would put a deploy user's code next to a setting that the role forbids.
+
+    A stack deploy stops the earlier versions instead (manager/stacks/services/confined_versions.py).
+    """
+    spec = service.spec
+    has_same_owners = list_owner_names(old.task_template) == list_owner_names(spec.task_template)
+    if not has_same_owners:
+        check_confined_version(view, spec)
+
+    policy = _create_policy(view, spec)
+    known = [*policy.struct_violations(old.task_template)] if has_same_owners else []
+    reasons = [each.reason for each in policy.struct_violations(spec.task_template) if each not in known]
+    if has_same_owners and not reasons:
         return
 
-    policy = ConfinementPolicy(view, Caller(role=DEPLOY, stacks=(stack,)))
-    has_same_owners = list_owner_names(old.task_template) == list_owner_names(service.spec.task_template)
-    known = [*policy.struct_violations(old.task_template)] if has_same_owners else []
-    for violation in policy.struct_violations(service.spec.task_template):
-        if violation not in known:
-            raise Conflict(
-                f"service {service.spec.name} shares namespaces with {confined[0].spec.name}, which a user with the deploy "
-                f"role has configured, and that role {violation.reason}: deploy both with `shoal up` as an admin",
-                ("service", service.spec.name),
-            )
+    members = list_connected_services(view, service)
+    if is_stack_deploy:
+        confined = [member.spec for member in members if member.spec.confined]
+    else:
+        confined = [version for member in members for version in list_confined_versions(view, member)]
+    if not confined or find_group_of_stack(view, stack_of(spec)):
+        return
+
+    if not has_same_owners:  # it may connect two groups
+        reachable = find_group_violations(view, spec)
+        reasons += [each for user in confined for each in reachable if each not in find_group_violations(view, user)]
+    if reasons:
+        raise Conflict(
+            f"service {spec.name} shares namespaces with {confined[0].name}, which a user with the deploy "
+            f"role has configured, and that role {reasons[0]}: deploy both with `shoal up` as an admin",
+            ("service", spec.name),
+        )
+
+
+def check_confined_version(view: StoreView, spec: ServiceSpec) -> None:
+    """Raise Conflict if `spec` is a deploy user's, and would share namespaces with a setting that the role forbids."""
+    if spec.confined and (reasons := find_group_violations(view, spec)):
+        raise Conflict(
+            f"a user with the deploy role has configured this version of service {spec.name}, and that role "
+            f"{reasons[0]}: deploy it with `shoal up` as an admin",
+            ("service", spec.name),
+        )
+
+
+def find_group_violations(view: StoreView, spec: ServiceSpec) -> list[str]:
+    """Describe the settings that the spec's tasks could reach in other services, and that the deploy role forbids."""
+    if find_group_of_stack(view, stack_of(spec)):
+        return []  # an admin cannot give a preview more than its users can
+    return [*_create_policy(view, spec).group_violations(Service(id="", spec=spec), spec.task_template)]
+
+
+def list_confined_versions(view: StoreView, service: Service) -> list[ServiceSpec]:
+    """Return the specs of deploy users that the service runs, or could start without being admitted again."""
+    specs = [service.spec]
+    has_earlier_task = any(task.spec_version != service.spec_version for task in list_live_tasks(view, service))
+    if service.previous_spec and (service.fallback or service.canary_state or has_earlier_task):
+        specs.append(service.previous_spec)
+    return [spec for spec in specs if spec.confined]
+
+
+def _create_policy(view: StoreView, spec: ServiceSpec) -> ConfinementPolicy:
+    return ConfinementPolicy(view, Caller(role=DEPLOY, stacks=(stack_of(spec),)))
 
 
 def sidecar_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:

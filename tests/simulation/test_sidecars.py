@@ -12,6 +12,7 @@ from common.model import Deployment, Node, Service, ServiceSpec, Task, TaskState
 from common.model.feature_gates import SIDECARS, SUPPORTED_FEATURES
 from common.model.service import Autoscale
 from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
+from common.one_off import ONE_OFF_LABEL
 from common.reasons import Reason
 from manager.dispatcher.standby_selections import StandbySelections
 from manager.dispatcher.standby_tasks import build_standby_tasks
@@ -452,6 +453,62 @@ def test_admin_cannot_unknowingly_give_privileges_to_a_users_sharer() -> None:
     with pytest.raises(Conflict, match="shop_app, which a user with the deploy role has configured"):
         admit_service_update(cluster.view, vpn, with_container(vpn.spec, privileged=True))
     assert cluster.up(vpn=service(privileged=True), app=sharer(key="pid")).changed
+
+    cluster.up(vpn=service(privileged=True), app=sharer("broken", key="pid"))
+    cluster.advance(120)
+    assert cluster.images("app") == ["good"]  # the admin has deployed that version too
+
+
+@pytest.mark.parametrize("image", ["broken", "admins"])
+@pytest.mark.parametrize("stays", [True, False])
+def test_users_version_never_runs_next_to_an_admins_new_privileges(image: str, stays: bool) -> None:
+    cluster = Servers()
+    with as_deploy_user():
+        cluster.up(vpn=service(), app=sharer("users", key="pid", deploy={"replicas": 2}))
+
+    def check_users_version_is_stopped() -> None:
+        if cluster.named("vpn").spec.task_template.container_spec.privileged:
+            live = filter(should_task_run, cluster.view.all(Task))
+            assert "users" not in map(cluster.image_of, live)
+
+    cluster.interrupt = check_users_version_is_stopped
+    app = sharer(image, key="pid") if stays else service(image)
+    cluster.up(vpn=service(privileged=True), app=app)
+    cluster.advance(120)
+    if image == "admins":
+        assert cluster.images("vpn", "app") == ["good", "admins"]
+        assert cluster.named("app").update_status.state == "completed"
+        with pytest.raises(Conflict, match="deploy role has configured this version of service shop_app"):
+            roll_back_service(cluster.view, cluster.named("app"))
+
+    cluster.up(vpn=service(), app=sharer("users", key="pid"))
+    assert cluster.images("vpn", "app") == ["good", "users"]
+
+
+def test_admin_cannot_connect_a_users_service_to_a_privileged_one() -> None:
+    cluster = Servers()
+    with as_deploy_user():
+        cluster.up(vpn=service(), app=sharer())
+    extra = replace(cluster.named("app").spec, confined=False)
+    tool = with_container(replace(extra, name="shop_tool"), network_mode="", privileged=True)
+    cluster.commit(PutObject(admit_new_service(cluster.view, "tool", tool)))
+    bridge = with_container(replace(extra, name="shop_bridge"), pid_mode="service:shop_tool")
+    with pytest.raises(Conflict, match="not allowed to share namespaces with shop_tool"):
+        admit_new_service(cluster.view, "bridge", bridge)
+
+
+@pytest.mark.parametrize("mode", ["replicated", "replicated-job"])
+def test_one_off_label_does_not_hide_a_users_sharer(mode: str) -> None:
+    cluster = Servers()
+    labels = {COMPOSE_MODE_LABEL: "true", ONE_OFF_LABEL: "true"}
+    with as_deploy_user():
+        cluster.up(vpn=service(), app=sharer(key="pid", deploy={"labels": labels, "mode": mode}))
+    vpn = cluster.named("vpn")
+    with pytest.raises(Conflict, match="shop_app, which a user with the deploy role has configured"):
+        admit_service_update(cluster.view, vpn, with_container(vpn.spec, privileged=True))
+    if mode == "replicated":
+        with pytest.raises(InvalidArgument, match="more than one replica"):
+            admit_service_update(cluster.view, vpn, with_replica_count(vpn.spec, 2))
 
 
 @pytest.mark.parametrize("change", [{"availability": "drain"}, {"state": "down"}], ids=["drain", "failover"])

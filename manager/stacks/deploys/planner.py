@@ -48,12 +48,13 @@ from manager.stacks.paths.former_files import release_redeployed_files
 from manager.stacks.paths.path_histories import with_path_histories
 from manager.stacks.paths.project_paths import nest_project_volumes
 from manager.stacks.plans.object_plan import ObjectDeployPlan
-from manager.stacks.plans.overlay_view import UncommittedChangesView
+from manager.stacks.plans.overlay_view import UncommittedChangesView, view_after_changes
 from manager.stacks.plans.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
 from manager.stacks.plans.translate import MountedFile, PreparedDeployment
 from manager.stacks.plans.volumes import plan_new_volumes
 from manager.stacks.revisions import append_stack_revision, find_stack, record_service_sources
 from manager.stacks.secrets_configs import plan_secret_or_config, secret_and_config_kinds
+from manager.stacks.services.confined_versions import retire_confined_versions
 from manager.stacks.services.enabled_services import record_enabled_services
 from manager.stacks.services.legacy import STACK_DEPLOY_NOTE, keep_legacy_service_specs
 from manager.stacks.services.maintenance import carry_over_maintenance
@@ -325,11 +326,20 @@ class _DeployPlanner:
         for change in self.changes:
             if isinstance(change, PutObject) and isinstance(change.object, Service) and change.object.fallback:
                 self.planned_view.put(_without_allocated_ports(change.object))  # a rename changes its version
+        self._retire_confined_versions()
         if deployment.only or spared:
             return
         self._remove_orphans(Network, translated.networks.values())
         self._remove_orphans(Secret, self._file_requests["secrets"])
         self._remove_orphans(Config, self._file_requests["configs"])
+
+    def _retire_confined_versions(self) -> None:
+        planned = view_after_changes(self._view, self.changes)  # unlike `planned_view`, it has the allocated ports
+        for change in [*retire_confined_versions(self._view, planned, self._stack_name)]:
+            self.changes = [each for each in self.changes if each.object.id != change.object.id]
+            self.changes.append(change)
+            object = change.object
+            self.planned_view.put(_without_allocated_ports(object) if isinstance(object, Service) else object)
 
     def _finish_network_replacements(self) -> None:
         for job in find_abandoned_jobs_on_replaced_networks(self.planned_view, self.changes):
@@ -487,6 +497,6 @@ def _without_allocated_ports(service: Service) -> Service:
 
 def _with_released_claims(service: Service, desired: ServiceSpec) -> Service:
     """Release the service's ports and dropped routes, so that another service in the deploy can take them over."""
-    spec = replace(service.spec, endpoint_spec=None, web=desired.web, labels=desired.labels)
+    spec = replace(service.spec, endpoint_spec=None, web=desired.web, labels=desired.labels, confined=False)
     spec = without_owners(spec)  # it is checked against them when it is planned, which is after them
     return _without_allocated_ports(replace(service, spec=spec))

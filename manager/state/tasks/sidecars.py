@@ -18,7 +18,7 @@ from common.compose.names import STACK_LABEL
 from common.compose.sidecars import list_group_owner_names, list_owner_names
 from common.model import Service, Task, TaskSpec, TaskState
 from common.one_off import ONE_OFF_LABEL
-from manager.state.tasks.slots import should_task_run
+from manager.state.tasks.slots import is_job, should_task_run
 from manager.state.tasks.specs import task_spec
 from manager.store.base import StoreView
 
@@ -34,8 +34,13 @@ def list_owners(view: StoreView, service: Service) -> list[Service]:
 def list_sharers(view: StoreView, service: Service) -> list[Service]:
     """Return the services that name this one, by name. A one-off command follows its owner, but has no say in the group."""
     sharers = view.find(Service, "namespace_owner", service.spec.name.lower())
-    lasting = (each for each in sharers if not each.pending_delete and ONE_OFF_LABEL not in each.spec.labels)
+    lasting = (each for each in sharers if not each.pending_delete and not is_one_off_command(each))
     return sorted(lasting, key=lambda each: each.spec.name)
+
+
+def is_one_off_command(service: Service) -> bool:
+    """Return whether the service is a job of `compose run`. Any user can set the label, so it does not suffice."""
+    return ONE_OFF_LABEL in service.spec.labels and is_job(service) and not service.spec.schedule
 
 
 def list_neighbors(view: StoreView, service: Service) -> list[Service]:

@@ -32,7 +32,7 @@ from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import paths_overlap
 from common.specs.log_address import find_loopback_log_port
 from common.specs.volume_names import SLOT_TEMPLATE
-from manager.state.tasks.sidecars import is_in_sidecar_group, list_neighbors
+from manager.state.tasks.sidecars import is_in_sidecar_group, is_one_off_command, list_neighbors
 from manager.state.tasks.slots import desired_replicas, should_task_run
 from manager.state.volumes.slot_pins import is_pinnable, mounted_local_paths, written_local_paths
 from manager.state.volumes.slot_volumes import slot_volume_names
@@ -151,7 +151,7 @@ class _GroupSearch:
                     self._add(member)
 
     def _follow_namespaces(self, service: Service) -> None:
-        if Link.NAMESPACE in self._links and ONE_OFF_LABEL not in service.spec.labels:
+        if Link.NAMESPACE in self._links and not is_one_off_command(service):
             for neighbor in list_neighbors(self._view, service):
                 self._add(neighbor)
 
