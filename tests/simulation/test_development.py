@@ -15,13 +15,13 @@ from common.model.task import ContainerStatus
 from common.reasons import Reason
 from common.volume_inheritance import renewed_version
 from manager.stacks.deploys.planner import plan_deploy, plan_one_off
-from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployPlan, DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
 from manager.stacks.revisions import deployment_from_revision, find_stack
 from manager.stacks.services.one_off import OneOffOptions
 from manager.stacks.services.orphans import keep_orphaned_services
 from manager.stacks.services.rerun import start_service
+from manager.state.overlay_view import view_after_changes
 from manager.state.services.health import assess_health
 from manager.state.services.stable_version import is_marked_stable
 from manager.state.tasks.slots import should_task_run

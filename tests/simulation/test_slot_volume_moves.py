@@ -7,8 +7,8 @@ from common.model import Node, ServiceSpec, VolumePlacement
 from common.model.feature_gates import SLOT_VOLUME_MOVES, SUPPORTED_FEATURES
 from common.model.slot_pin import AnonymousVolume
 from manager.api.cluster.drain_plan import DrainPlan
-from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.state.images.standby import describe_move_image_wait
+from manager.state.overlay_view import UncommittedChangesView
 from manager.state.removal.node_data import describe_data_lost_with_node
 from manager.state.volumes.volumes import find_volume_placement
 from manager.store.base import PutObject

@@ -10,7 +10,7 @@ from common.model import Node, VolumePlacement
 from manager.loops.volumes.slot_volume_moves import plan_anonymous_volume_moves
 from manager.loops.volumes.volume_moves import choose_volume_move_target, promote_replica
 from manager.scheduling.scheduler.replicas import can_host_volumes
-from manager.stacks.plans.overlay_view import UncommittedChangesView
+from manager.state.overlay_view import UncommittedChangesView
 from manager.state.volumes.colocation import colocated_volumes
 from manager.state.volumes.volume_lineage import describe_placement_conflict
 from manager.store.base import StoreView

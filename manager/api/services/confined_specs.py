@@ -13,7 +13,7 @@ from common.ids import random_object_id
 from common.model import Network, NetworkSpec, ServiceSpec
 from common.model.service import NetworkAttachmentConfig
 from manager.api.services.docker_clients import restore_extension_fields
-from manager.stacks.plans.overlay_view import UncommittedChangesView
+from manager.state.overlay_view import UncommittedChangesView
 from manager.state.previews.previews import find_group_of_stack
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import confinement_violation

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from common.errors import Conflict, ShoalError
 from common.model import Cluster, Service
-from manager.stacks.plans.overlay_view import UncommittedChangesView
+from manager.state.overlay_view import UncommittedChangesView
 from manager.store.base import PutObject, StoreView
 from manager.validation.admission import readmit_service
 from manager.validation.normalization import uses_traefik_labels

@@ -27,13 +27,13 @@ from manager.stacks.compose_import.differences import find_differences
 from manager.stacks.compose_import.mounts import MountMatcher, container_spec_of
 from manager.stacks.compose_import.networks import find_network_obstacles, find_route_obstacles
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
-from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.stacks.plans.plan import DeployRejected
 from manager.stacks.plans.translate import PreparedDeployment
 from manager.stacks.plans.volumes import stack_volume_names
 from manager.stacks.revisions import find_stack
 from manager.stacks.services.services import VolumeMismatch
 from manager.state.lookup import node_name, require_object, summarize_names
+from manager.state.overlay_view import UncommittedChangesView
 from manager.state.stacks.compose_imports import find_import, store_import
 from manager.state.vault import Vault
 from manager.state.volumes.volume_lineage import find_reported_copies

@@ -20,8 +20,8 @@ from manager.scheduling.scheduler.placement import build_spread_tree, spread_lab
 from manager.scheduling.scheduler.resources import claim_generic_resources
 from manager.scheduling.scheduler.usage import NodeLoad, NodeLoadCache, task_reservation
 from manager.stacks.deploys.planner import PlannedDeploy
-from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployPlan, DeployPlanStep
+from manager.state.overlay_view import view_after_changes
 from manager.state.services.policy import service_policy
 from manager.state.tasks.slots import desired_replicas, new_task, should_task_run
 from manager.state.tasks.specs import host_mode_ports

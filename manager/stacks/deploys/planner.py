@@ -48,7 +48,6 @@ from manager.stacks.paths.former_files import release_redeployed_files
 from manager.stacks.paths.path_histories import with_path_histories
 from manager.stacks.paths.project_paths import nest_project_volumes
 from manager.stacks.plans.object_plan import ObjectDeployPlan
-from manager.stacks.plans.overlay_view import UncommittedChangesView, view_after_changes
 from manager.stacks.plans.plan import DeployPlan, DeployPlanStep, DeployRejected, format_service_note
 from manager.stacks.plans.translate import MountedFile, PreparedDeployment
 from manager.stacks.plans.volumes import plan_new_volumes
@@ -76,6 +75,7 @@ from manager.stacks.volumes.detached_volumes import (
 from manager.stacks.volumes.failover_blockers import find_blocked_services
 from manager.stacks.volumes.shared_volumes import check_no_second_data_store, foreign_volume_warnings
 from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_versions
+from manager.state.overlay_view import UncommittedChangesView, view_after_changes
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.rerun_decision import SkipReason, describe_skipped_jobs

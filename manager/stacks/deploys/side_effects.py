@@ -12,9 +12,9 @@ from manager.loops.tasks.socket_groups import find_misplaced_tasks
 from manager.loops.volumes.volume_moves import choose_volume_move_target
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.stacks.deploys.planner import PlannedDeploy
-from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import PlannedMove
 from manager.state.lookup import node_name
+from manager.state.overlay_view import view_after_changes
 from manager.state.services.dependencies import resolve_dependency
 from manager.state.tasks.sidecars import list_other_members, list_sharers
 from manager.state.tasks.slots import current_generation, is_job, should_task_run

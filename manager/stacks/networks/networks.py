@@ -14,11 +14,11 @@ from common.model import Cluster, Network, NetworkSpec
 from common.model.network import ENCRYPTED
 from manager.scheduling.allocator.networks import VNI_OPTION
 from manager.stacks.plans.object_plan import ObjectDeployPlan
-from manager.stacks.plans.overlay_view import UncommittedChangesView
 from manager.stacks.plans.ownership import is_owned_by_other_stack
 from manager.stacks.plans.plan import DeployPlanStep
 from manager.stacks.plans.spec_diff import FieldChange, diff_structs
 from manager.state.network_defaults import INHERITED, cluster_settings, with_network_defaults
+from manager.state.overlay_view import UncommittedChangesView
 from manager.store.base import DeleteObject, PutObject, StoreView
 from manager.validation.confinement import check_stack_prefix
 from manager.validation.network import check_network, check_subnets_usable

@@ -20,9 +20,9 @@ from common.model.shared import Mount
 from common.specs.bind_mounts import mount_host_path, normalize_host_path, paths_overlap
 from common.specs.volume_placement import has_volume_affinity, is_global, is_shared_storage
 from manager.scheduling.scheduler.filters import node_satisfies_placement
-from manager.stacks.plans.overlay_view import view_after_changes
 from manager.stacks.plans.plan import DeployRejected
 from manager.state.lookup import redact_if_hidden, stack_name_of
+from manager.state.overlay_view import view_after_changes
 from manager.state.software import is_data_store
 from manager.state.tasks.slots import is_task_stopped
 from manager.state.volumes.group_locations import find_task_nodes
