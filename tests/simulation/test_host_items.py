@@ -19,6 +19,7 @@ from common.model.service import (
 from common.model.shared import Mount
 from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY
 from common.reasons import Reason
+from manager.findings.empty_paths import list_empty_path_warnings
 from manager.scheduling.scheduler.balance import plan_rebalance_moves
 from manager.scheduling.scheduler.host_items import REPORT_TIMEOUT
 from manager.scheduling.scheduler.usage import NodeLoadCache
@@ -202,6 +203,47 @@ def test_node_that_may_have_the_data_outranks_one_with_the_device() -> None:
     deploy(sim, spec(DATA, DEVICE))
     sim.advance(REPORT_TIMEOUT.total_seconds() + 0.1)
     assert nodes_of(sim) == ["c"]
+
+
+def list_warnings(sim: Simulation) -> list[str]:
+    return [*list_empty_path_warnings(sim.view, sim.service("web"))]
+
+
+@pytest.mark.parametrize("change", [{"state": "down"}, {"availability": "pause"}], ids=["down", "paused"])
+def test_warning_names_an_unavailable_node_that_may_have_the_data(change: dict[str, str]) -> None:
+    sim = cluster(c=None)
+    sim.set_node("c", **change)
+    assert deploy(sim, spec(DATA)) == ["a"]
+    report(sim, "a", DATA)
+    (warning,) = list_warnings(sim)
+    assert f"empty host path {DATA} on node a, and that path could not be checked on node c" in warning
+
+    report(sim, "c", DATA)
+    (warning,) = list_warnings(sim)
+    assert "has content on node c" in warning
+
+    report(sim, "c")
+    assert list_warnings(sim) == []
+
+
+def test_warning_names_the_path_whose_content_is_on_another_node_until_a_repin() -> None:
+    sim = cluster(a=[DATA], b=[MEDIA])
+    mounts = [Mount(type="bind", source=path, target=path) for path in (DATA, MEDIA)]
+    deploy(sim, replace(spec(), task_template=TaskSpec(container_spec=ContainerSpec(image="db:1", mounts=mounts))))
+    report(sim, "a", DATA, MEDIA)
+    (warning,) = list_warnings(sim)
+    assert f"empty host path {MEDIA} on node a, but that path has content on node b" in warning
+
+    sim.commit(*plan_repin(sim.view, "web", sim.view.get(Node, "b")).changes)
+    sim.advance(60)
+    assert list_warnings(sim) == []
+
+
+def test_no_warning_names_a_node_that_is_excluded_or_got_its_content_later() -> None:
+    sim = cluster(c=[DATA])
+    assert deploy(sim, spec(DATA, constraints=["node.id!=c"])) == ["a"]
+    report(sim, "b", DATA)
+    assert list_warnings(sim) == []
 
 
 def test_task_without_items_or_without_a_choice_does_not_wait() -> None:

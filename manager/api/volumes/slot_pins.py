@@ -16,6 +16,7 @@ from common.protocol.slot_pins import PINS_PATH, PinListing, PinSummary, RepinRe
 from common.specs.bind_mounts import normalize_host_path
 from manager.api.base import Endpoints
 from manager.findings.data_locations import data_location_findings
+from manager.findings.empty_paths import list_empty_path_warnings
 from manager.scheduling.scheduler.filters import node_satisfies_placement
 from manager.state.lookup import node_name, require_object
 from manager.state.scoped_view import view_for_caller
@@ -44,10 +45,12 @@ class SlotPinsApi(Endpoints):
         pins = {pin.spec.name: pin for pin in (*stored, *current)}
         summaries = [_summarize_pin(view, pin) for pin in pins.values()]
         findings = [finding for service in services for finding in data_location_findings(view, service)]
+        warnings = [f"{finding.text}. To fix this, {finding.remedy}" for finding in findings]
+        warnings += (warning for service in services for warning in list_empty_path_warnings(view, service))
         listing = PinListing(
             pins=sorted((pin for pin in summaries if pin.reasons), key=lambda pin: (pin.service, pin.slot)),
             shared_paths=[path for cluster in view.all(Cluster) for path in cluster.shared_paths],
-            warnings=[f"{finding.text}. To fix this, {finding.remedy}" for finding in findings],
+            warnings=warnings,
             host_data=_locate_host_data(view, current) or UNSET,
         )
         return http.json_response(listing)

@@ -28,7 +28,7 @@ from common.model import (
     TaskState,
 )
 from common.model.shared import Mount
-from common.model.slot_pin import AnonymousVolume, VolumeLocation, slot_pin_name
+from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY, AnonymousVolume, VolumeLocation, slot_pin_name
 from common.model.stack import MAX_REVISIONS
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import (
@@ -48,6 +48,7 @@ from manager.store.host_path_keys import overlap_keys
 
 _STARTED_STATES = (TaskState.STARTING, TaskState.RUNNING, TaskState.COMPLETE, TaskState.FAILED)
 _ID_LENGTH = 25
+_MAX_POSSIBLE_HOLDERS = 10
 
 
 def is_pinnable(spec: ServiceSpec) -> bool:
@@ -176,7 +177,7 @@ def _pin_on_node(view: StoreView, service: Service, pin: SlotPin, task: Task | N
     """Return `pin` with what its slot keeps on this node. `task` is the slot's last started task."""
     slot = pin.slot
     if pin.node_id != node_id:
-        pin = replace(pin, node_id=node_id, node_name=node_id, has_ports=False)
+        pin = replace(pin, node_id=node_id, node_name=node_id, has_ports=False, possible_holders={})
         pin = replace(pin, host_paths=[], imported_paths=[], read_only_paths={}, volume_paths=[])
     if pin.service_id != service.id:
         pin = replace(pin, service_id=service.id, volume_paths=[])
@@ -356,8 +357,23 @@ def _with_task_usage(view: StoreView, pin: SlotPin, service: Service, task: Task
     shared = {path for other in neighbors for path in other.imported_paths}.intersection(mounted_host_paths(template))
     imported = sorted({*pin.imported_paths, *shared})
     read_only = {path: pin.read_only_paths.get(path, "") for path in read_only_local_paths(view, template)}
-    pin = replace(pin, host_paths=paths, imported_paths=imported, read_only_paths=read_only)
+    holders = {path: ids for path in paths if (ids := _find_possible_holders(view, pin, path))}
+    pin = replace(pin, host_paths=paths, possible_holders=holders, imported_paths=imported, read_only_paths=read_only)
     return replace(pin, writer_image=image, has_ports=has_ports)
+
+
+def _find_possible_holders(view: StoreView, pin: SlotPin, path: str) -> list[str]:
+    """Read the reports only when the slot first uses the path, because the task then fills it."""
+    if path in pin.host_paths:
+        return pin.possible_holders.get(path, [])
+    own = view.get(Node, pin.node_id)
+    if own is None or own.description.host_paths.get(path) not in (PATH_MISSING, PATH_EMPTY):
+        return []
+
+    states = {node.id: node.description.host_paths.get(path) for node in view.all(Node)}
+    with_content = sorted(id for id, state in states.items() if state == PATH_NON_EMPTY)
+    unchecked = sorted(id for id, state in states.items() if state is None)
+    return [*with_content, *unchecked][:_MAX_POSSIBLE_HOLDERS]
 
 
 def _path_states(pin: SlotPin, node: Node) -> dict[str, str]:
