@@ -547,6 +547,6 @@ def test_volume_follows_the_device_of_another_member(change: dict[str, str], hol
 def test_service_runs_next_to_its_loopback_log_server(logging: Entry, is_linked: bool) -> None:
     cluster = Servers()
     log = service(node="==c", ports=["127.0.0.1:24224:514"])
-    cluster.up(api=service(logging=logging, deploy={"replicas": 3}), log=log)
-    nodes = {task.node_id for task in cluster.running(cluster.named("api").id)}
-    assert nodes == ({"c"} if is_linked else {*NODES})
+    cluster.up(api=service(logging=logging), web=service(logging=logging, deploy={"replicas": 3}), log=log)
+    assert (cluster.node_of("api") == "c") == is_linked
+    assert {task.node_id for task in cluster.running(cluster.named("web").id)} == {*NODES}

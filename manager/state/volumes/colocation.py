@@ -10,7 +10,7 @@ A hard link joins tasks that use the same files or namespaces, and therefore mus
 A soft link joins services of one stack that work better on one node. It is a preference, and never keeps a task from starting:
 
 - LOOPBACK: both have one task, and publish a loopback port or reach one from the host's network. One reverse proxy usually
-  serves them all. A service that sends its logs to such a port is linked too, with any number of tasks.
+  serves them all. A service that sends its logs to such a port is linked too, if it has one task.
 - SOCKET: the stack has a watcher, which is a service that mounts Docker's socket and has no constraints. The socket lists only the
   containers of its own node, so it links all services that the file does not spread over nodes.
 
@@ -224,22 +224,19 @@ def _loopback_members(view: StoreView, stack: str) -> list[Service]:
     publishers = {service.id for service in view.find(Service, "loopback", stack)}
     if not publishers:
         return []
-    members = [
-        service
-        for service in view.find(Service, "stack", stack)
-        if _can_link(service) and desired_replicas(service.spec.mode) == 1
-        if service.id in publishers or _uses_host_network(view, service)
-    ]
-    members += _list_log_senders(view, stack, members)
+    services = view.find(Service, "stack", stack)
+    candidates = [service for service in services if _can_link(service) and desired_replicas(service.spec.mode) == 1]
+    members = [service for service in candidates if service.id in publishers or _uses_host_network(view, service)]
+    members += _list_log_senders(candidates, members)
     return members if len(members) > 1 else []
 
 
-def _list_log_senders(view: StoreView, stack: str, members: list[Service]) -> list[Service]:
-    """Return the stack's other services whose log address is a loopback port of one of the members."""
+def _list_log_senders(candidates: list[Service], members: list[Service]) -> list[Service]:
+    """Return the other candidates whose log address is a loopback port of one of the members."""
     endpoints = (member.spec.endpoint_spec for member in members)
     ports = {port.published_port for endpoint in endpoints if endpoint for port in endpoint.ports if port.host_ip}
-    others = (service for service in view.find(Service, "stack", stack) if service not in members)
-    return [each for each in others if _can_link(each) and find_loopback_log_port(each.spec.task_template) in ports]
+    others = (service for service in candidates if service not in members)
+    return [each for each in others if find_loopback_log_port(each.spec.task_template) in ports]
 
 
 def _uses_host_network(view: StoreView, service: Service) -> bool:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from tests.released.corrections.host_items import deploy_site_of_one_node
+from tests.released.corrections.loopback_logs import deploy_log_senders
 from tests.released.corrections.published_ports import connect_over_ipv6, restart_host_process
 from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
 from tests.released.freeze import DIRECTORY
@@ -46,6 +47,7 @@ CORRECTIONS = {
     "docker-socket": Correction("Docker's socket", wrong="directory", right="socket"),
     "docker-command": Correction("The docker command", wrong="refuses", right="works"),
     "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
+    "loopback-logs": Correction("Loopback log servers", "apart", "together", scenario=deploy_log_senders, workers=1),
     "lost-client": Correction("Interrupted one-off commands", wrong="lost", right="halfway"),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),
     "ipv6-client": Correction("Relayed clients", "neighbor", "outside", scenario=connect_over_ipv6),
