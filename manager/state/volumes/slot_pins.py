@@ -28,7 +28,14 @@ from common.model import (
     TaskState,
 )
 from common.model.shared import Mount
-from common.model.slot_pin import PATH_EMPTY, PATH_MISSING, PATH_NON_EMPTY, AnonymousVolume, VolumeLocation, slot_pin_name
+from common.model.slot_pin import (
+    PATH_EMPTY,
+    PATH_MISSING,
+    PATH_NON_EMPTY,
+    AnonymousVolume,
+    VolumeLocation,
+    slot_pin_name,
+)
 from common.model.stack import MAX_REVISIONS
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import (
