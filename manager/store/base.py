@@ -162,6 +162,7 @@ class StoreView(Protocol):
           with the suffix f".{iteration}".
         * Service, Task and Node (through attached containers and its own attachments): "network" (network IDs), "address"
           (allocated addresses, as "10.0.1.2/24").
+        * Service: "static_address" (the addresses that its spec requests, see `static_address_key`).
         * Service: "routes" ("any" if it declares a route, and "with files" if one refers to a secret or config).
         * Network: "ingress" ("true" for the ingress network, whatever its name).
         * Task: "image_wait" (the IDs of the nodes that pull its image for a drain).

@@ -38,6 +38,7 @@ from common.model import (
 )
 from common.model.registry import repository_object_id
 from common.model.stop_reason import INTERRUPTIONS
+from common.net.address_numbers import address_to_int
 from common.project_paths import stack_of_project_volume
 from common.specs.docker_socket import is_docker_socket_mount
 from common.web.service_routes import (
@@ -184,6 +185,19 @@ def _container_name_keys(service: Service) -> Iterable[str]:
     if runtime_policy(spec.labels).has_project_names:
         return (f"{spec.labels.get(STACK_LABEL, '')}-{compose_service_key(spec.name, spec.labels)}-*",)
     return ()
+
+
+def static_address_key(network_id: str, address: int) -> str:
+    return f"{network_id}/{address}"
+
+
+def _static_address_keys(service: Service) -> Iterable[str]:
+    return {
+        static_address_key(attachment.target, address_to_int(address))
+        for attachment in service.spec.task_template.networks
+        for address in (attachment.ipv4_address, attachment.ipv6_address)
+        if address
+    }
 
 
 def networks_of_service(service: Service) -> Iterable[str]:
@@ -347,6 +361,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
     },
     Service: {
         "address": _index_on("endpoint")(lambda service: [vip.addr for vip in service.endpoint.virtual_ips]),
+        "static_address": _index_on("spec")(_static_address_keys),
         "network": _index_on("spec", "endpoint")(networks_of_service),
         "uses": _index_on("spec", "image_copies")(_used_resource_keys),
         "former": _index_on("former_services")(lambda service: dict(service.former_services)),

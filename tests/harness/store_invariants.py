@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from common.model import Node, Service, Task, TaskState, VolumePlacement
-from manager.scheduling.allocator.addresses import address_to_int
+from common.net.address_numbers import address_to_int
 from manager.scheduling.allocator.services import all_published_ports
 from manager.scheduling.scheduler.takeover import shares_predecessor_resources
 from manager.scheduling.scheduler.usage import holds_resources, port_keys, task_reservation

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from common.model import Network, NetworkSpec, ServiceMode, ServiceSpec, TaskState
+from common.model import Network, NetworkSpec, Service, ServiceMode, ServiceSpec, TaskState, Version
 from common.model.network import IPAM, IPAMPool
 from common.model.service import NetworkAttachmentConfig, Replicated
 from manager.loops.networks import allocator
@@ -49,3 +49,31 @@ def test_waiting_tasks_run_once_addresses_are_freed(cluster: Simulation) -> None
     cluster.remove("first")
     cluster.work()
     assert len(cluster.running("second")) == 10
+
+
+def spec_with_address(host: int) -> ServiceSpec:
+    attachment = NetworkAttachmentConfig(target="small", ipv4_address=f"10.9.0.{host}")
+    return ServiceSpec(name=f"fixed{host}", task_template=template(networks=[attachment]))
+
+
+def addresses_of(cluster: Simulation, service: str) -> list[str]:
+    return [address for task in cluster.running(service) for address in task.networks_attachments[0].addresses]
+
+
+def test_virtual_ips_and_other_tasks_leave_static_addresses_free(cluster: Simulation) -> None:
+    hosts = (2, 3, 8, 9)
+    specs = [spec_on_network("small", 3), *map(spec_with_address, hosts)]
+    cluster.commit(*(PutObject(Service(id=spec.name, spec=spec, spec_version=Version(index=1))) for spec in specs))
+    cluster.settle()
+    cluster.work()
+
+    assert len(cluster.running("on-small")) == 3
+    assert [addresses_of(cluster, f"fixed{host}") for host in hosts] == [[f"10.9.0.{host}/28"] for host in hosts]
+
+
+@pytest.mark.parametrize("hosts", [(2, 3, 4), (14, 13, 2)])
+def test_static_addresses_can_be_deployed_one_by_one(cluster: Simulation, hosts: tuple[int, ...]) -> None:
+    for host in hosts:
+        cluster.create(f"fixed{host}", spec_with_address(host))
+        cluster.work()
+        assert addresses_of(cluster, f"fixed{host}") == [f"10.9.0.{host}/28"]

@@ -1,7 +1,7 @@
 """Allocates IP addresses on one network. The addresses in use are derived from the view and never stored.
 
 A task holds its address from allocation until its container exits. The search starts after the newest allocation, so that a freed
-address is reused as late as possible.
+address is reused as late as possible. It skips the static addresses of services, even of those that have no task yet.
 
 If possible, an IPv6 address ends with its owner's IPv4 address. A container's MAC address is also derived from the IPv4 address,
 so a reused address of either family keeps its MAC address and neighbor caches stay valid.
@@ -20,28 +20,28 @@ from common.errors import Conflict, Forbidden, InvalidArgument
 from common.model import IPAMPool, Network, Node, Service, Task
 from common.model.list_index import BY_NETWORK_ID, find_entries
 from common.model.network import NetworkStatus, network_status
+from common.net.address_numbers import address_to_int
 from manager.store.base import StoreView
+from manager.store.indices import static_address_key
 
 Subnet = IPv4Network | IPv6Network
 _MAX_PAIRED_PREFIX_LENGTH = 96  # leaves 32 bits for an embedded IPv4 address
 
 
-def address_to_int(address: str) -> int:
-    """Convert an address, with or without a prefix length, to an integer. Return -1 if it is invalid."""
-    bare = address.partition("/")[0]
-    try:
-        return int.from_bytes(socket.inet_pton(socket.AF_INET6 if ":" in bare else socket.AF_INET, bare), "big")
-    except OSError:
-        return -1
-
-
 class AddressPool:
     """Tracks the used addresses of one IPAM pool. Allocated addresses are returned with the subnet's prefix length.
 
-    `is_stored` takes an address in that form, and returns whether an object in the store holds it.
+    `is_stored` takes an address in that form, and returns whether an object in the store holds it. `is_static` returns whether a
+    service requests an address, which only `allocate_exact` then allocates.
     """
 
-    def __init__(self, pool: IPAMPool, is_stored: Callable[[str], bool] = lambda _: False) -> None:
+    def __init__(
+        self,
+        pool: IPAMPool,
+        is_stored: Callable[[str], bool] = lambda _: False,
+        is_static: Callable[[int], bool] = lambda _: False,
+    ) -> None:
+        self._is_static = is_static
         self._is_stored = cache(lambda address: is_stored(self._format(address)))  # shared with copies of the pool
         self.subnet: Subnet = ip_network(pool.subnet)
         self.range: Subnet = ip_network(pool.ip_range) if pool.ip_range else self.subnet
@@ -62,6 +62,9 @@ class AddressPool:
         if self._low <= address < self._high:
             self._cursor = address + 1
 
+    def resume_in_middle(self) -> None:
+        self._cursor = (self._low + self._high + 1) // 2
+
     def contains(self, address: int, version: int) -> bool:
         return self.subnet.version == version and address in self._subnet_addresses
 
@@ -80,13 +83,15 @@ class AddressPool:
         first = int(self.subnet.network_address)
         paired = first + address
         fits = self.subnet.version == 6 and self.subnet.prefixlen <= _MAX_PAIRED_PREFIX_LENGTH
-        return self.allocate_exact(paired) if fits and self._low <= paired <= self._high else None
+        if not fits or not self._low <= paired <= self._high or self._is_static(paired):
+            return None
+        return self.allocate_exact(paired)
 
     def allocate(self) -> str | None:
         """Allocate the next free address. Return None if the pool is exhausted."""
         candidates = chain(range(self._cursor, self._high + 1), range(self._low, self._cursor))
         free = filterfalse(self._is_stored, filterfalse(self.allocated.__contains__, candidates))
-        if (address := next(free, None)) is None:
+        if (address := next(filterfalse(self._is_static, free), None)) is None:
             return None
         self._cursor = address + 1 if address < self._high else self._low
         return self.allocate_exact(address)
@@ -98,7 +103,8 @@ class AddressAllocator:
     def __init__(self, view: StoreView, network: Network, *, exclude: str = "") -> None:
         self.network = network
         is_stored = partial(_is_address_used, view, network.id, exclude)
-        self._pools = [AddressPool(pool, is_stored) for pool in network.ipam.config if pool.subnet]
+        is_static = partial(_is_static_address, view, network.id)
+        self._pools = [AddressPool(pool, is_stored, is_static) for pool in network.ipam.config if pool.subnet]
         newest = next(view.latest(Task, "network", network.id), None)
         for text in _task_addresses(newest, network.id) if newest else ():
             for pool in self._pools:
@@ -111,6 +117,10 @@ class AddressAllocator:
         for pool in forked._pools:
             pool.allocated = pool.allocated.copy()
         return forked
+
+    def resume_in_middle(self) -> None:
+        for pool in self._pools:
+            pool.resume_in_middle()
 
     def allocate(self) -> list[str] | None:
         """Allocate one address per address family of the network. Return None if any family is exhausted."""
@@ -178,6 +188,10 @@ def count_addresses(view: StoreView, network: Network) -> NetworkStatus:
 
 def _is_address_used(view: StoreView, network_id: str, exclude: str, address: str) -> bool:
     return address in _used_addresses(view, network_id, "address", address, exclude)
+
+
+def _is_static_address(view: StoreView, network_id: str, address: int) -> bool:
+    return bool(view.size(Service, "static_address", static_address_key(network_id, address)))
 
 
 def _used_addresses(view: StoreView, network_id: str, index: str, key: str, exclude: str = "") -> Iterator[str]:

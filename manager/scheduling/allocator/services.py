@@ -104,8 +104,9 @@ def allocate_endpoint(view: StoreView, service: Service, networks: AddressAlloca
     """Return the service's desired endpoint, keeping existing allocations. Raises Conflict if addresses or ports are exhausted."""
     spec = _endpoint_spec(service)
     old = {vip.network_id: vip for vip in service.endpoint.virtual_ips}
+    static = {each.target for each in service.spec.task_template.networks if each.ipv4_address or each.ipv6_address}
     vips = [
-        old.get(network.id) or VirtualIP(network_id=network.id, addr=networks.allocate(network.id)[0])
+        old.get(network.id) or _allocate_virtual_ip(network, networks, has_static_address=network.id in static)
         for network in (service_overlay_networks(view, service) if spec.mode != "dnsrr" else ())
     ]
     if has_released_ports(view, service):
@@ -115,6 +116,18 @@ def allocate_endpoint(view: StoreView, service: Service, networks: AddressAlloca
     ports = _allocate_ports(networks, service, spec)
     networks.reserve_ports(ports)
     return Endpoint(spec=spec, ports=ports, virtual_ips=vips)
+
+
+def _allocate_virtual_ip(network: Network, networks: AddressAllocatorCache, *, has_static_address: bool) -> VirtualIP:
+    """Allocate a virtual IP, from the middle of the subnet if the service has a static address there.
+
+    Under Compose, such a service uses no second address, and files number their services from either end of a subnet. The middle is
+    least likely to block a service that a later deploy adds.
+    """
+    allocator = networks.for_network(network.id)
+    if allocator and has_static_address:
+        allocator.resume_in_middle()
+    return VirtualIP(network_id=network.id, addr=networks.allocate(network.id)[0])
 
 
 def is_endpoint_allocated(view: StoreView, service: Service) -> bool:

@@ -1,7 +1,8 @@
 import pytest
 
 from common.model import IPAMPool
-from manager.scheduling.allocator.addresses import AddressPool, address_to_int
+from common.net.address_numbers import address_to_int
+from manager.scheduling.allocator.addresses import AddressPool
 
 
 @pytest.mark.parametrize(
