@@ -14,6 +14,8 @@ from common.model.service import (
     Placement,
     PortConfig,
     Replicated,
+    Reservation,
+    ResourceRequirements,
     ServiceMode,
 )
 from common.model.shared import Mount
@@ -109,11 +111,27 @@ def test_writable_path_does_not_restrict_several_replicas() -> None:
     assert deploy(cluster(c=[DATA]), spec(DATA, replicas=3, max_replicas=1)) == ["a", "b", "c"]
 
 
-@pytest.mark.parametrize(("key", "expected"), [(DATA, "a"), (MEDIA, "c")])
-def test_empty_directory_counts_only_if_it_is_read_only(key: str, expected: str) -> None:
+@pytest.mark.parametrize("key", [DATA, MEDIA])
+def test_task_starts_where_a_user_has_created_its_empty_directory(key: str) -> None:
     sim = cluster()
     report(sim, "c", key, state=PATH_EMPTY)
-    assert deploy(sim, spec(key)) == [expected]
+    assert deploy(sim, spec(key)) == ["c"]
+
+
+def test_content_wins_over_an_empty_writable_directory() -> None:
+    sim = cluster(b=[DATA])
+    report(sim, "a", DATA, state=PATH_EMPTY)
+    assert deploy(sim, spec(DATA)) == ["b"]
+
+
+@pytest.mark.parametrize(("key", "expected"), [(DATA, ["a"]), (MEDIA, [])])
+def test_empty_directory_is_required_only_if_it_is_read_only(key: str, expected: list[str]) -> None:
+    sim = cluster()
+    report(sim, "c", key, state=PATH_EMPTY)
+    describe(sim, "c", resources=replace(sim.view.get(Node, "c").description.resources, memory_bytes=1))
+    service = spec(key)
+    needs = ResourceRequirements(reservations=Reservation(memory_bytes=1 << 24))
+    assert deploy(sim, replace(service, task_template=replace(service.task_template, resources=needs))) == expected
 
 
 def test_bind_mounted_device_counts_as_a_device() -> None:

@@ -9,6 +9,7 @@ Every node reports the state of all services' items (worker/agent/volumes/host_p
 5. A node that has not reported an item is not excluded. It ranks below the nodes that have the item, and above those that lack it.
    The scheduler waits up to REPORT_TIMEOUT for the report.
 6. The node on which the slot has already started without a read-only path is not excluded either.
+7. An empty writable path is not required, but a node on which a user has created it ranks above those that lack it.
 
 Pins and existing volumes take precedence over all of this (manager/scheduling/scheduler/pins.py).
 """
@@ -37,7 +38,7 @@ from manager.store.host_path_keys import declared_host_items
 
 REPORT_TIMEOUT = timedelta(seconds=5)  # from the task's creation
 _RANKS = {PATH_MISSING: 0, PATH_EMPTY: 1, PATH_NON_EMPTY: 2}
-_PRESENT, _UNKNOWN, _ABSENT = range(3)
+_PRESENT, _UNKNOWN, _EMPTY, _ABSENT = range(4)
 
 
 class ItemRequirement(NamedTuple):
@@ -68,14 +69,17 @@ class ItemRequirement(NamedTuple):
         return all(_has_item(node, item, state) for item, state in self.states.items())
 
     def rank_node(self, node: Node) -> tuple[int, ...]:
-        """Apply rule 5. Lower is better."""
+        """Apply rules 5 and 7. Lower is better."""
         return tuple(self._rank_item(node, item) for item in self.group_items)
 
     def _rank_item(self, node: Node, item: HostItem) -> int:
         if item.key not in node.description.host_paths:
             return _UNKNOWN
-        is_present = item in self.states and _has_item(node, item, self.states[item])
-        return _PRESENT if is_present else _ABSENT
+        if item in self.states and _has_item(node, item, self.states[item]):
+            return _PRESENT
+        if item.kind is ItemKind.WRITABLE_PATH and _has_item(node, item, PATH_EMPTY):
+            return _EMPTY
+        return _ABSENT
 
     def is_known_to_lack_item(self, node: Node) -> bool:
         return any(_lacks_item(node, item, state) for item, state in self.states.items())
