@@ -1,6 +1,6 @@
 """Provides the nodes on which a release's guides and scripts run."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
@@ -65,9 +65,12 @@ class Node:
 
 
 @contextmanager
-def start_node(version: str, setup: Setup, *, is_development: bool = False, workers: int = 0) -> Iterator[Node]:
+def start_node(
+    version: str, setup: Setup, *, is_development: bool = False, workers: int = 0, flags: Sequence[str] = ()
+) -> Iterator[Node]:
     """Start a manager with remote access, or a development node. Unless it is a new node, it runs the release until `upgrade`."""
-    with booted_lab(managers=1, workers=workers, flags=["--dev"] if is_development else []) as lab:
+    mode = ["--dev"] if is_development else []
+    with booted_lab(managers=1, workers=workers, flags=[*mode, *flags]) as lab:
         node = Node(lab, version, setup, REPO)
         if setup is not Setup.NEW_NODE:
             lab.each(lambda host: host.install(COMMITS[version]))

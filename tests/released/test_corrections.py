@@ -28,7 +28,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.parametrize("name", NAMES)]
 
 
 def _start_node(correction: Correction, setup: Setup) -> AbstractContextManager[Node]:
-    return start_node(PREVIOUS_VERSION, setup, is_development=correction.is_development, workers=correction.workers)
+    return start_node(
+        PREVIOUS_VERSION,
+        setup,
+        is_development=correction.is_development,
+        workers=correction.workers,
+        flags=correction.flags,
+    )
 
 
 def test_previous_release_gives_the_wrong_result(name: str) -> None:

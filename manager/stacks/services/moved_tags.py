@@ -210,6 +210,8 @@ def _last_image_change(view: StoreView, stack_name: str, key: str) -> datetime:
     changed_at = EPOCH
     digest = None
     for revision in stack.revisions if stack else ():
+        if key not in revision.project.get("services", {}):
+            continue
         current = revision.images.get(key, PinnedImage()).digest
         if current != digest:
             changed_at = revision.at

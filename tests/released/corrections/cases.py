@@ -11,6 +11,7 @@ from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
 
 _SCRIPTS = DIRECTORY / "corrections"
+_OWN_REGISTRY_AS_HUB = ("--registry-mirrors", "http://localhost:5000")
 
 
 def _run_script(node: Node, name: str) -> str:
@@ -27,6 +28,7 @@ class Correction(NamedTuple):
     is_development: bool = False
     scenario: Callable[[Node, str], str] = _run_script
     workers: int = 0
+    flags: tuple[str, ...] = ()  # for the daemons
 
 
 CORRECTIONS = {
@@ -39,6 +41,7 @@ CORRECTIONS = {
     "init-step": Correction("Attached init steps", wrong="waiting", right="returned"),
     "privileged-device": Correction("Privileged devices", wrong="missing", right="mapped"),
     "buildable-pull": Correction("Pulls of buildable images", wrong="skipped", right="pulled"),
+    "pull-after-down": Correction("Pulls before a partial deploy", wrong="1", right="2", flags=_OWN_REGISTRY_AS_HUB),
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),
     "renamed-file": Correction("Renamed default files", wrong="removed", right="deployed"),
     "applied-job": Correction("Jobs in other changes", wrong="run run", right="run"),

@@ -6,8 +6,10 @@ import pytest
 
 from common.compose.names import COMPOSE_MODE_LABEL
 from common.model import Service
+from common.model.volume_placement import VolumePlacement, VolumePlacementSpec
+from manager.store.base import PutObject
 from tests.harness.api_requests import STACKS
-from tests.unit.manager.api.api import Api
+from tests.unit.manager.api.api import NODE, Api
 
 
 async def deploy(
@@ -58,6 +60,18 @@ async def test_one_off_stays_on_the_kept_release_until_a_pull(manager: Api, poli
     await deploy(manager, "kong", "1")
     releases = await deploy(manager, "kong", "2", action="/run", Only=["migrate"], MovedTags=policy)
     assert [value for name, value in releases.items() if "-run-" in name] == [release]
+
+
+async def test_deploy_of_other_services_after_down_does_not_spend_a_pull(manager: Api) -> None:
+    spec = VolumePlacementSpec(name="shop_data")
+    placement = VolumePlacement(
+        id="shop_data", spec=spec, primary=NODE, writer_images=["kong:latest@sha256:" + "1" * 64]
+    )
+    await manager.store.commit([PutObject(placement)])
+    pulled = {"ResolvedTags": dict.fromkeys(["app", "migrate"], "2000-01-01T00:00:00Z")}
+
+    await deploy(manager, "kong", "2", Only=["migrate"], **pulled)
+    assert await deploy(manager, "kong", "2", **pulled) == {"app": "2", "migrate": "2"}
 
 
 SCRIPT = {"DataStoreTags": "keep if strict"}
