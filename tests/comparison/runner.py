@@ -258,6 +258,8 @@ class SequenceRunner:
             raise BrokenOracleError("Compose removed a network before its orphans")
         if expected.code and "has active endpoints" in expected.output and self._runs_removed_service(command):
             raise BrokenOracleError("a service that only Docker still runs kept Compose from recreating a network")
+        if expected.code and "has active endpoints" in expected.output and self._kills_pid_sharer(command):
+            raise BrokenOracleError("Compose removed a network while a container was dying with its PID namespace")
         if find_rejected_ports(expected) and not find_port_holders(self._expected, expected) - command.selected:
             raise BrokenOracleError("Compose moved a port between services in the wrong order")
         for node, result in zip(self._nodes.values(), results, strict=True):
@@ -324,6 +326,12 @@ class SequenceRunner:
         """Return whether Docker runs a service of the project that an accepted difference has removed from a node."""
         running = set(filter(command.is_in_project, self._expected.running))
         return any(running - node.before.services for node in self._nodes.values())
+
+    def _kills_pid_sharer(self, command: Command) -> bool:
+        """Return whether `down` names the owner of a PID namespace that another service shares."""
+        states = (node.before for node in self._nodes.values())
+        owners = (state.namespace_owners[sharer] for state in states for sharer in state.pid_sharers)
+        return command.verb == "down" and any(names & command.named for names in owners)
 
     def _run_command(self, arguments: Sequence[str], target: Target, stack: str = "") -> Result:
         """Compose gets the stored variables of `stack` from its shell."""
