@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from common.auth import caller
 from common.auth.caller import DAEMON, DEPLOY, Caller
 from common.compose.runtime_policy import runtime_policy
+from common.compose.sidecars import list_owner_names
 from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, Version
 from common.model.service import JobStatus
@@ -39,7 +40,13 @@ from manager.state.tasks.slots import (
     is_job,
     without_dependency_wait,
 )
-from manager.state.tasks.specs import apply_service_spec, force_new_version, is_same_task_template, uses_ingress
+from manager.state.tasks.specs import (
+    apply_service_spec,
+    force_new_version,
+    is_same_task_template,
+    task_template_at_version,
+    uses_ingress,
+)
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
@@ -223,9 +230,17 @@ def admit_rollback(view: StoreView, service: Service, target: ServiceSpec, ident
     if identity.role != DEPLOY and not is_same_task_template(spec.task_template, service.spec.task_template):
         check_confined_version(view, spec)  # a deploy user's own request has been authorized
     version = service.fallback.spec_version if service.fallback else None
+    if version and list_owner_names(task_template_at_version(service, version)) != list_owner_names(spec.task_template):
+        version = None  # its owner was replaced, so its tasks must be too
     restored = with_policy(apply_service_spec(service, spec, restored_version=version))
     check_task_count(view, service, restored)
     return without_dependency_wait(advance_job_iteration(view, service, restored))
+
+
+def admit_released_claims(view: StoreView, service: Service, spec: ServiceSpec, identity: Caller) -> Service:
+    """Apply `spec`, which only lacks ports or routes that another service's rollback takes back. This is not an update."""
+    spec = _readmit_spec(view, spec, service, identity, keeps_limits=True)
+    return with_stop_of(service, with_policy(apply_service_spec(service, spec)))
 
 
 def admit_job_run(view: StoreView, service: Service, args: list[str] | None) -> Service:

@@ -74,6 +74,11 @@ def _check_owner(owner: ServiceSpec, sharer: ServiceSpec) -> None:
         raise InvalidArgument(f"service {owner.name} must {requirement}, because {sharer.name} shares its namespace")
 
 
+def can_own_namespaces(spec: ServiceSpec) -> bool:
+    """Return whether another service of the same stack could share this one's namespaces."""
+    return not _find_unmet_requirement(spec, spec)
+
+
 def _find_unmet_requirement(owner: ServiceSpec, sharer: ServiceSpec) -> str:
     if not stack_of(owner) or stack_of(owner) != stack_of(sharer):
         return f"be in the same stack as {sharer.name}"

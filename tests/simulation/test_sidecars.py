@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from common.auth.caller import DEPLOY, Caller
 from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
-from common.model import Deployment, Node, Service, ServiceSpec, Task, TaskState
+from common.model import Deployment, Node, Service, ServiceSpec, Stack, Task, TaskState
 from common.model.feature_gates import SIDECARS, SUPPORTED_FEATURES
 from common.model.service import Autoscale
 from common.model.slot_pin import PATH_MISSING, PATH_NON_EMPTY
@@ -21,6 +21,7 @@ from manager.stacks.deploys.planner import plan_deploy
 from manager.stacks.deploys.side_effects import with_side_effects
 from manager.stacks.plans.plan import DeployPlan, DeployRejected
 from manager.stacks.plans.translate import prepare_deployment
+from manager.stacks.revisions import default_rollback_revision, get_stack_revision
 from manager.stacks.services.rerun import start_service
 from manager.state.services.health import assess_health
 from manager.state.tasks.scale import with_replica_count
@@ -28,11 +29,12 @@ from manager.state.tasks.slots import should_task_run
 from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
 from manager.state.volumes.repin import plan_repin
-from manager.store.base import PutObject
+from manager.store.base import CommitEvent, PutObject
 from manager.validation.admission import admit_new_service, admit_service_update
 from manager.validation.confinement import confinement_violation
 from manager.validation.version_skew import check_new_manager_features
 from tests.harness.deploy_user import as_deploy_user
+from tests.harness.store_invariants import find_invariant_violations
 from tests.simulation.cluster import Simulation
 from tests.simulation.project_specs import with_container
 from tests.simulation.shutdowns import edit_node, report_shutdown
@@ -303,6 +305,80 @@ def test_failed_update_rolls_back_the_whole_group(owner: str, app: str) -> None:
     cluster.up(vpn=service(owner), app=sharer(app), other=service("next"))
     cluster.advance(120)  # the exits of a sharer are retried while its owner may be starting
     assert cluster.images("vpn", "app", "other") == ["good", "good", "next"]
+    assert cluster.node_of("vpn", "app") in NODES
+
+
+class PortMovingServers(Servers):
+    """Allows for the commit in which a port has moved to another spec, but the allocator has yet to update the endpoints."""
+
+    def check_commit(self, event: CommitEvent) -> None:
+        if all(each.endpoint.spec == each.spec.endpoint_spec for each in self.view.all(Service)):
+            super().check_commit(event)
+
+
+@pytest.mark.parametrize("port", ["8080:8080", {"target": 8080, "published": 8080, "mode": "host"}])
+@pytest.mark.parametrize("owner_existed", [False, True])
+def test_rollback_takes_back_the_port_and_route_from_a_new_owner(port: str | Entry, owner_existed: bool) -> None:
+    cluster = PortMovingServers()
+    claims: Entry = {"ports": [port], "x-shoal": {"web": "shop.example.com:8080"}}
+    earlier = {"vpn": service()} if owner_existed else {}
+    cluster.up(app=service(**claims), **earlier)
+    vpn = service(**claims | {"ports": [port, "51820:51820/udp"]})
+    cluster.up(vpn=vpn, app=sharer("broken"))
+    cluster.advance(120)
+    assert cluster.images("vpn", "app") == ["good", "good"]
+    assert cluster.named("app").update_status.state == "rollback_completed"
+    remaining = [] if owner_existed else [51820]
+    for key, numbers, routes in (("app", [8080], 1), ("vpn", remaining, 0)):
+        assert [each.published_port for each in cluster.named(key).endpoint.ports] == numbers
+        assert len(cluster.named(key).spec.web) == routes
+    assert not [*find_invariant_violations(cluster.view)]
+
+
+def test_port_moves_to_the_owner_again_after_a_rollback() -> None:
+    cluster = PortMovingServers()
+    cluster.up(app=service(ports=["8080:8080"]))
+    for image in ("broken", "next"):
+        cluster.up(vpn=service(ports=["8080:8080"]), app=sharer(image))
+        cluster.advance(120)
+    assert cluster.images("vpn", "app") == ["good", "next"]
+    assert [port.published_port for port in cluster.named("vpn").endpoint.ports] == [8080]
+
+
+@pytest.mark.parametrize("ports", [[], ["8080:8080"]])  # with a port, the new owner counts as a renamed service
+def test_rollback_joins_the_owner_that_has_replaced_the_earlier_one(ports: list[str]) -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(ports=ports), app=sharer())
+    cluster.up(wg=service("next", ports=ports), app=sharer("broken", owner="wg"))
+    cluster.advance(120)
+    assert cluster.images("wg", "app") == ["good" if ports else "next", "good"]
+    assert cluster.named("app").spec.task_template.container_spec.network_mode == "service:shop_wg"
+    assert cluster.named("app").update_status.state == "rollback_completed"
+    assert cluster.node_of("wg", "app") in NODES
+
+
+@pytest.mark.parametrize("owner", ["good", "next"])
+def test_rollback_restores_a_dissolved_group(owner: str) -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer())
+    cluster.up(vpn=service(owner, deploy={"replicas": 3}), app=service("broken"))
+    cluster.advance(120)
+    assert cluster.images("vpn", "app") == ["good", "good"]
+    assert cluster.node_of("vpn", "app") in NODES
+
+
+def test_update_whose_owner_was_removed_pauses_until_the_stack_is_rolled_back() -> None:
+    cluster = Servers()
+    cluster.up(vpn=service(), app=sharer())
+    cluster.up(app=service("broken"))
+    assert "`shoal rollback shop`" in cluster.named("app").update_status.message
+
+    (stack,) = cluster.view.all(Stack)
+    target = get_stack_revision(stack, default_rollback_revision(stack))
+    prepared = prepare_deployment("shop", Deployment(project=target.project))
+    cluster.commit(*plan_deploy(cluster.view, prepared, Vault(bytes(32)), restored=target, ids=cluster.new_id).changes)
+    cluster.advance(60)
+    assert cluster.images("vpn", "app") == ["good", "good"]
     assert cluster.node_of("vpn", "app") in NODES
 
 

@@ -27,7 +27,7 @@ from manager.api.services.deploy_progress import progress_json
 from manager.api.web.web import service_urls
 from manager.context import Context
 from manager.loops.tasks.reaper import service_removal_changes
-from manager.loops.updates.rollback import roll_back_service
+from manager.loops.updates.rollback import describe_shared_rollback, roll_back_service
 from manager.scheduling.scheduler.balance import unmovable_reason
 from manager.stacks.rollbacks.rotated_service import find_restored_values, keep_rotated_values
 from manager.stacks.services.rerun import retry_with_new_credentials
@@ -154,7 +154,7 @@ def admit_update_request(
 
 def _shared_rollback_warnings(related: Sequence[Change]) -> list[str]:
     others = (change.object for change in related if isinstance(change.object, Service))
-    return [f"service {other.spec.name} is rolled back too, because it shares project files" for other in others]
+    return [describe_shared_rollback(other) for other in others]
 
 
 async def _request_warnings(context: Context, request: web.Request, spec: ServiceSpec) -> list[str]:

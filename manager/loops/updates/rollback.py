@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -12,12 +12,20 @@ from common.auth import caller
 from common.auth.caller import DAEMON, Caller
 from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
+from common.compose.sidecars import list_group_owner_names
 from common.errors import Conflict, InvalidArgument, ShoalError
 from common.model import EPOCH, Service, ServiceSpec, Stack, Task, UpdateStatus, User
 from common.model.stack import DEPLOYING, ROLLED_BACK, STABLE, FilesGeneration
 from common.specs.project_mounts import project_volume_images, project_volume_mounts
+from manager.loops.updates.sidecar_rollback import (
+    list_old_and_new_members,
+    was_reconfigured_in_place,
+    with_replaced_owners,
+    without_claims_of,
+)
 from manager.scheduling.nested_volumes import has_started_with_volume, with_nested_volumes
 from manager.state.grants import create_deploy_caller
+from manager.state.overlay_view import UncommittedChangesView
 from manager.state.progress_lookup import find_service_stack, is_marked_stable, progress_in_revision
 from manager.state.services.dependencies import is_awaited_to_complete
 from manager.state.services.policy import is_exposed, serves_requests
@@ -32,13 +40,15 @@ from manager.state.services.stable_version import (
 from manager.state.services.stop_order import with_stop_of
 from manager.state.stacks.path_files import find_mount_of_image, find_sharing_services, is_stable_image_of_update
 from manager.state.stacks.progress import with_progress, with_rollback
-from manager.state.tasks.sidecars import list_other_members
 from manager.state.tasks.slots import awaits_dependencies, is_job, should_task_run
 from manager.state.tasks.specs import is_trying_rotated_values
 from manager.store.base import Change, PutObject, StoreView
-from manager.validation.admission import admit_rollback
+from manager.validation.admission import admit_released_claims, admit_rollback
+from manager.validation.sidecars import can_own_namespaces
 
 KeepValues = Callable[[StoreView, Service, ServiceSpec], ServiceSpec]
+_SHARES_NAMESPACE = "update rolled back because it shares a namespace with"
+_SHARES_FILES = "update rolled back because it shares project files with"
 _VALUES_NOT_APPLIED = (
     "; the stable version keeps running, so its changed variables or secrets are not applied: see `shoal env ls`"
 )
@@ -68,12 +78,22 @@ def roll_back_service(
     """Restore the service's stable or previous version, after a `failure` or at the caller's request. Raises ShoalError.
 
     The project files that the update changed are restored too, and so are the services that were updated with the same files.
-    If one of those cannot return, the files are restored only for a service that serves requests. The members of its sidecar
-    group return too, if the same deploy has updated them.
+    If one of those cannot return, the files are restored only for a service that serves requests. The members of its old and
+    new sidecar groups return too, if the same deploy has updated them, and give back the ports and routes that they took over.
     `keep_values` carries rotated values into the target. They may be why an unfinished update failed, so its stable version remains
     the fallback until the rollback completes. After a `failure`, a target that still has a working task is restored exactly.
     """
     return _RollbackPlanner(view, service, failure, keep_values).plan()
+
+
+def describe_shared_rollback(other: Service) -> str:
+    """Return why a rollback changes one of `ServiceRollback.others`."""
+    message = other.update_status.message if other.update_status else ""
+    if message.startswith(_SHARES_FILES):
+        return f"service {other.spec.name} is rolled back too, because it shares project files"
+    if message.startswith(_SHARES_NAMESPACE):
+        return f"service {other.spec.name} is rolled back too, because it shares a namespace"
+    return f"service {other.spec.name} gives back the ports and routes that it took over"
 
 
 class _Restoration(NamedTuple):
@@ -90,43 +110,54 @@ class _RollbackPlanner:
         self._failure = failure
         self._keep_values = keep_values
         self._restored: dict[str, Service] = {}
+        self._released: dict[str, Service] = {}  # the members of the group that give up ports or routes
         self._rotated: set[str] = set()  # the IDs of those that keep newer values
 
     def plan(self) -> ServiceRollback:
-        self._add(self._plan_restoration(self._service, self._failure or UpdateFailure("manually requested rollback")))
+        cause = self._failure or UpdateFailure("manually requested rollback")
         stack = find_service_stack(self._view, self._service)
-        if stack:
-            self._restore_sidecar_group(stack)
+        group = self._find_group(stack)
+        if stack and (group or self._had_owners()):
+            self._restore_group(stack, group, cause)
+        else:
+            self._add(self._plan_restoration(self._service, cause))
         updated = self._record_progress(self._restore_files(stack)) if stack else None
-        service, *others = self._restored.values()
-        return ServiceRollback(service, others, None if updated == stack else updated)
+        changed = self._released | self._restored
+        service = changed.pop(self._service.id)
+        return ServiceRollback(service, [*changed.values()], None if updated == stack else updated)
+
+    def _had_owners(self) -> bool:
+        return bool(list_group_owner_names(rollback_spec(self._service) or ServiceSpec()))
 
     def _add(self, restoration: _Restoration) -> None:
         self._restored[restoration.service.id] = restoration.service
         if restoration.keeps_values:
             self._rotated.add(restoration.service.id)
 
-    def _plan_restoration(self, service: Service, cause: UpdateFailure) -> _Restoration:
+    def _plan_restoration(
+        self, service: Service, cause: UpdateFailure, released: Mapping[str, Service] = {}
+    ) -> _Restoration:
         target = rollback_spec(service)
         if target is None:
             raise InvalidArgument(f"service {service.spec.name} does not have a previous spec", ("service", service.id))
+        view = self._planned_view(released)
+        target = with_replaced_owners(view, target, service.spec)
         rotated = self._with_rotated_values(service, target)
         if rotated != target and self._failure and has_working_task_of(self._view, service, target):
             rotated = target  # the earlier code could pass its checks with newer values that it cannot use
             cause = cause._replace(message=cause.message + _VALUES_NOT_APPLIED)
 
-        # With more permissions than the update had, a deploy user could restore an admin's spec by making an update fail.
-        identity = _update_author(self._view, service) if self._failure else caller.current_caller()
-        restored = admit_rollback(self._view, service, target if is_unproven(service) else rotated, identity)
+        identity = self._identity_for(service)
+        restored = admit_rollback(view, service, target if is_unproven(service) else rotated, identity)
         is_rejected = self._failure or self._service.canary_state or service.canary_state
         restored = with_restored_version(service, restored, can_be_undone=not is_rejected)
-        restored = self._nest_volumes(service, restored, identity)
+        restored = self._nest_volumes(view, service, restored, identity)
         keeps_values = False
         if rotated != target:
             with suppress(ShoalError):  # the stable version returns even if the newer values are not admitted
                 if is_unproven(service):
                     rotated = with_nested_volumes(self._view, rotated)
-                    attempt = admit_rollback(self._view, restored, rotated, identity)
+                    attempt = admit_rollback(view, restored, rotated, identity)
                     restored = with_rollback_fallback(service, restored, attempt)
                 keeps_values = True
         if self._failure or service is not self._service:
@@ -136,7 +167,7 @@ class _RollbackPlanner:
         status = status.with_message(cause.message, cause.reason, cause.task_id)
         return _Restoration(replace(restored, update_status=None if is_job(service) else status), keeps_values)
 
-    def _nest_volumes(self, service: Service, restored: Service, identity: Caller) -> Service:
+    def _nest_volumes(self, view: StoreView, service: Service, restored: Service, identity: Caller) -> Service:
         """Mount the volumes that have left that of `.` since the restored version.
 
         This replaces its working tasks, which is only worth an outage if they would miss a server's data.
@@ -151,7 +182,7 @@ class _RollbackPlanner:
         if not is_needed and has_working_task_of(self._view, service, restored.spec):
             return restored
         try:
-            return admit_rollback(self._view, restored, spec, identity)
+            return admit_rollback(view, restored, spec, identity)
         except ShoalError:
             return restored  # the stable version returns even if the mounts are not admitted
 
@@ -165,16 +196,72 @@ class _RollbackPlanner:
                 return target  # ending an unfinished update is never refused
             raise
 
-    def _restore_sidecar_group(self, stack: Stack) -> None:
-        members = list_other_members(self._view, self._service)
-        if not members or not _was_updated_by_last_deploy(stack, self._service):
-            return
+    def _find_group(self, stack: Stack | None) -> list[Service]:
+        """Return the other members of the service's old and new sidecar groups, if the last deploy has updated it."""
+        if stack is None or not _was_updated_by_last_deploy(stack, self._service):
+            return []
+        services = self._view.find(Service, "stack", stack.spec.name)
+        updated = {each.id for each in services if _was_updated_by_last_deploy(stack, each)}
+        return list_old_and_new_members(self._view, stack, self._service, updated)
+
+    def _restore_group(self, stack: Stack, group: list[Service], cause: UpdateFailure) -> None:
+        """Restore the service and its group. One member's return can depend on another's, so try until none succeeds."""
         key = compose_service_key(self._service.spec.name, self._service.spec.labels)
-        cause = UpdateFailure(f"update rolled back because it shares a namespace with {key}")
-        for member in members:
-            if _was_updated_by_last_deploy(stack, member) and _is_server(self._view, member):
-                with suppress(ShoalError):  # the others return even if this one cannot
-                    self._add(self._plan_restoration(member, cause))
+        shared = UpdateFailure(f"{_SHARES_NAMESPACE} {key}")
+        pending = [self._service, *self._select_returning_members(stack, group)]
+        rejections: dict[str, ShoalError] = {}
+        for _ in range(len(pending)):
+            for member in pending:
+                try:
+                    self._restore_member(member, group, cause if member is self._service else shared)
+                except ShoalError as rejection:  # the others return even if this one cannot
+                    rejections[member.id] = rejection
+            remaining = [member for member in pending if member.id not in self._restored]
+            if len(remaining) == len(pending):
+                break
+            pending = remaining
+
+        if self._service.id not in self._restored:
+            error = rejections[self._service.id]
+            if not self._failure:
+                raise error
+            advice = f"roll back the whole stack with `shoal rollback {stack.spec.name}`"
+            raise Conflict(f"{error.message}; {advice}", *error.objects)
+
+    def _select_returning_members(self, stack: Stack, group: list[Service]) -> list[Service]:
+        """Return the members that the last deploy has updated, and the former owners that it has scaled beyond one replica."""
+        updated = [member for member in group if _was_updated_by_last_deploy(stack, member)]
+        targets = filter(None, map(rollback_spec, (self._service, *updated)))
+        owners = {name for target in targets for name in list_group_owner_names(target)}
+        unfit = (member for member in group if member.spec.name in owners and not can_own_namespaces(member.spec))
+        reconfigured = [each for each in unfit if each not in updated and was_reconfigured_in_place(stack, each)]
+        return [member for member in (*updated, *reconfigured) if _is_server(self._view, member)]
+
+    def _restore_member(self, member: Service, group: list[Service], cause: UpdateFailure) -> None:
+        """Restore one member, with the ports and routes that the others have taken over. Changes nothing if it raises."""
+        target = rollback_spec(member) or ServiceSpec()
+        identity = self._identity_for(member)
+        released = {}
+        for other in (self._service, *group):
+            holder = self._released.get(other.id, other)
+            spec = without_claims_of(target, holder.spec)
+            if other is not member and other.id not in self._restored and spec != holder.spec:
+                released[other.id] = admit_released_claims(self._planned_view(), holder, spec, identity)
+
+        restoration = self._plan_restoration(member, cause, released)
+        self._released |= released
+        self._add(restoration)
+
+    def _planned_view(self, released: Mapping[str, Service] = {}) -> StoreView:
+        """Return the state after the changes so far. Only the ports in the specs of changed services count."""
+        planned = UncommittedChangesView(self._view)
+        for service in {**self._released, **released, **self._restored}.values():
+            planned.put(replace(service, endpoint=replace(service.endpoint, ports=[])))
+        return planned
+
+    def _identity_for(self, service: Service) -> Caller:
+        # With more permissions than the update had, a deploy user could restore an admin's spec by making an update fail.
+        return _update_author(self._view, service) if self._failure else caller.current_caller()
 
     def _restore_files(self, stack: Stack) -> Stack:
         files = dict(stack.files)
@@ -208,7 +295,7 @@ class _RollbackPlanner:
         if previous != image and not is_adding_mount:
             return None
         key = compose_service_key(self._service.spec.name, self._service.spec.labels)
-        cause = UpdateFailure(f"update rolled back because it shares project files with {key}")
+        cause = UpdateFailure(f"{_SHARES_FILES} {key}")
         try:
             return self._plan_restoration(other, cause)
         except ShoalError:
