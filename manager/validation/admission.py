@@ -264,6 +264,11 @@ def restore_data_retention(view: StoreView, service: Service) -> Service:
     return replace(service, spec=with_retention_label(service.spec))
 
 
+def release_from_confinement(service: Service) -> Service:
+    """Return the service as an admin's, after an admin's deploy has admitted the same spec. This is not an update."""
+    return replace(service, spec=replace(service.spec, confined=False))
+
+
 def refresh_node_policy(view: StoreView, service: Service) -> Service:
     """Return the service with the runtime policy of its node, or `service` itself if it has that. This is not an update."""
     spec = with_node_policy(view, service.spec)

@@ -18,6 +18,7 @@ from manager.state.tasks.sidecars import list_live_tasks
 from manager.state.tasks.slots import NOT_UNBLOCKED, shut_down_task
 from manager.state.tasks.specs import is_same_task_template, task_spec
 from manager.store.base import PutObject, StoreView
+from manager.validation.admission import release_from_confinement
 from manager.validation.sidecars import find_group_violations, list_confined_versions
 
 
@@ -38,7 +39,7 @@ def _gains_access(view: StoreView, planned: StoreView, service: Service) -> bool
 
 def _retire(planned: StoreView, service: Service) -> Iterator[PutObject]:
     """Leave only the current version. It is the admin's even if it is unchanged, because admission rejects any other."""
-    retired = replace(service, spec=replace(service.spec, confined=False))
+    retired = release_from_confinement(service)
     outdated = [task for task in list_live_tasks(planned, service) if _is_outdated(planned, service, task)]
     if outdated or service.fallback:
         retired = replace(without_fallback(retired), canary_state=None, unblocked_generation=NOT_UNBLOCKED)
@@ -47,4 +48,5 @@ def _retire(planned: StoreView, service: Service) -> Iterator[PutObject]:
 
 
 def _is_outdated(planned: StoreView, service: Service, task: Task) -> bool:
-    return not is_same_task_template(task_spec(planned, task), service.spec.task_template)
+    template = task_spec(planned, task)
+    return template is None or not is_same_task_template(template, service.spec.task_template)
