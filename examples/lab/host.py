@@ -30,6 +30,11 @@ REPO = Path(__file__).resolve().parents[2]
 SOCKET = "/run/shoal/shoal.sock"
 _STAND_IN_DIRECTORY = "run/lab-bin"  # relative to a host's root; first in the daemon's PATH
 _EXIT_GRACE_PERIOD = 0.5  # seconds without a shoald process after which it counts as exited
+_HIDE_DOCKER_CLIENT = """
+for file in /usr/local/bin/docker /usr/bin/docker; do
+    if [ -f "$file" ]; then mount --bind /dev/null "$file"; fi
+done
+"""
 ProcessScope = Literal["all", "shoald", "manager"]
 State = Literal["off", "on", "running", "frozen"]
 
@@ -46,6 +51,7 @@ class Host:
         self.log = self.folder / "shoald.log"
         self._nat_script = self.folder / "nat.sh"
         self._profile_file = self.folder / "profile"
+        self._no_docker_client_file = self.folder / "no-docker-client"
         self._disk_snapshot = self.folder / "disk-snapshot"
         self.group = LabCgroup(lab.folder.group, address.name)
 
@@ -167,6 +173,8 @@ class Host:
             self.run("sh", stdin=self._nat_script.read_text())
         if self.profile:
             configure_host(self, self.profile)
+        if self._no_docker_client_file.exists():
+            self.run("sh", "-ec", _HIDE_DOCKER_CLIENT)
         if self.lab.blueprint.boot_ids:
             (self.root / "run/boot-id").write_text(f"{uuid.uuid4()}\n")
             self.run("mount", "--bind", "/run/boot-id", "/proc/sys/kernel/random/boot_id")
@@ -204,6 +212,13 @@ class Host:
             raise LabError(f"{self.name} already has the profile {self.profile}")
         configure_host(self, name)
         self._profile_file.write_text(name)
+
+    def hide_docker_client(self) -> None:
+        """Hide this machine's `docker` from the host until the lab is removed, and restart shoald, which checks for it."""
+        self.run("sh", "-ec", _HIDE_DOCKER_CLIENT)
+        self._no_docker_client_file.touch()
+        self.stop()
+        self.start()
 
     def spawn(self) -> None:
         """Boot the host and start shoald as needed, without waiting for it."""

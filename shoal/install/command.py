@@ -16,7 +16,7 @@ from common.errors import ShoalError
 from common.settings import DEFAULT_GROUP, DEFAULT_ROOT, DaemonSettings
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, parse_volume_pool
 from shoal.development import check_can_be_development_node
-from shoal.install import firewall, service, steps
+from shoal.install import docker_shim, firewall, service, steps
 from shoal.install.development import choose_development_pool, plan_dev_setting
 from shoal.install.single_node_stacks import check_stacks_run_without_dev
 from shoal.install.teardown import plan_teardown
@@ -55,7 +55,7 @@ def main(argv: Sequence[str]) -> int:
 
 def _print_result(args: argparse.Namespace) -> None:
     if args.docker_command:
-        _print_line("`docker` runs Shoal's client.")
+        _print_line(_describe_docker_command())
     elif args.firewall:
         _print_line("Shoal's firewall rules are removed." if args.remove else "Shoal's firewall rules are in place.")
     elif args.teardown:
@@ -65,6 +65,13 @@ def _print_result(args: argparse.Namespace) -> None:
     else:
         _warn_about_skipped_packages()
         _print_line(_INSTALLED_MESSAGE if steps.SYSTEMD_RUN_DIR.is_dir() else _no_systemd_message())
+
+
+def _describe_docker_command() -> str:
+    client = docker_shim.find_packaged_client()
+    if not client:
+        return "`docker` runs Shoal's client."
+    return f"`docker` still runs {client}. Unless Docker Engine is installed, it reaches Shoal once shoald restarts."
 
 
 def _describe_kept_data() -> str:

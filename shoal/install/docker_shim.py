@@ -10,20 +10,20 @@ import os
 import shutil
 from pathlib import Path
 
-SHIM_FILE = Path("/usr/local/bin/docker")
-# Every release recognizes its shim by this text.
-_HEADER = "#!/bin/sh\n# Written by `shoald setup` for `docker -H ssh://...`. Removed by `shoald setup --remove`.\n"
-_SHARED_START = """\
-for docker in /usr/bin/docker /snap/bin/docker; do # installed later, and hidden by this file
+from worker.host.docker_command import CLIENT_FLAG, SHIM_HEADER, SHIM_PATH, is_shim, is_working_shim
+
+SHIM_FILE = Path("/", SHIM_PATH)
+PACKAGED_CLIENTS = ("/usr/bin/docker", "/snap/bin/docker")  # the shim runs these instead of hiding them
+_SHARED_START = f"""\
+for docker in {" ".join(PACKAGED_CLIENTS)}; do # installed later, and hidden by this file
     [ -x "$docker" ] && ! [ "$docker" -ef "$0" ] && exec "$docker" "$@"
 done
 case "$*" in
 *"system dial-stdio") exec shoal "$@" ;;
 esac
 """
-_CLIENT_FLAG = "--as-docker"
 _RUN_CLIENT = f"""\
-exec "$(command -v shoal || echo /usr/local/bin/shoal)" {_CLIENT_FLAG} "$@"
+exec "$(command -v shoal || echo /usr/local/bin/shoal)" {CLIENT_FLAG} "$@"
 """
 _REFUSE = """\
 echo "docker is not installed on this host: use shoal, which accepts the same commands" >&2
@@ -39,16 +39,18 @@ def has_other_docker() -> bool:
     return shutil.which("docker") is not None or os.path.lexists(SHIM_FILE)
 
 
+def find_packaged_client() -> str:
+    """Return the path of the client that the shim runs instead of Shoal's, or ""."""
+    clients = (path for path in PACKAGED_CLIENTS if os.access(path, os.X_OK))
+    return next((path for path in clients if not is_shim(Path(path))), "")
+
+
 def is_shim_installed() -> bool:
-    try:
-        with SHIM_FILE.open("rb") as file:
-            return file.read(len(_HEADER)) == _HEADER.encode()
-    except OSError:
-        return False
+    return is_shim(SHIM_FILE)
 
 
 def is_shim_working() -> bool:
-    return is_shim_installed() and _CLIENT_FLAG.encode() in SHIM_FILE.read_bytes()
+    return is_working_shim(SHIM_FILE)
 
 
 def is_shim_current(*, runs_client: bool) -> bool:
@@ -64,4 +66,4 @@ def install_shim(*, runs_client: bool = True) -> None:
 
 
 def _render_shim(*, runs_client: bool) -> str:
-    return _HEADER + _SHARED_START + (_RUN_CLIENT if runs_client else _REFUSE)
+    return SHIM_HEADER + _SHARED_START + (_RUN_CLIENT if runs_client else _REFUSE)

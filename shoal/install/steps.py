@@ -84,8 +84,9 @@ def plan_install(volume_pool: str = OFF, *, has_data: bool = False) -> Iterator[
 
 
 def plan_docker_command() -> Iterator[SetupStep]:
-    """Yield the steps that make `docker` run Shoal's client. Raises ShoalError if the host has another `docker`."""
-    if docker_shim.has_other_docker():
+    """Yield the steps that make `docker` reach Shoal. Raises ShoalError if that would hide or replace another `docker`."""
+    keeps_client = bool(docker_shim.find_packaged_client()) and not os.path.lexists(docker_shim.SHIM_FILE)
+    if docker_shim.has_other_docker() and not keeps_client:
         path = shutil.which("docker") or docker_shim.SHIM_FILE
         raise ShoalError(f"{path} was not written by Shoal: remove it first, or point it at Shoal with DOCKER_HOST")
     yield from _shim_steps(runs_client=True)

@@ -32,6 +32,8 @@ PATH={PROGRAMS}:$PATH setsid --fork dockerd --bridge none --iptables=false --ip6
 @pytest.fixture
 def host() -> Iterator[Host]:
     with lab(1, 0, "--group", "daemon") as cluster_lab:
+        cluster_lab.hosts[0].hide_docker_client()
+        cluster_lab.cluster.until_ready()
         yield cluster_lab.hosts[0]
 
 
@@ -111,6 +113,9 @@ def test_upgrade_replaces_the_directory_that_a_mount_created() -> None:
         host.install_current()
         host.stop()
         host.start()
+        assert engine_in(host, "directory", "/host/docker.sock") == ""  # the host has Docker's client
+
+        host.hide_docker_client()
         assert engine_in(host, "directory", "/host/docker.sock") == "Shoal"
 
         host.docker("restart", "-t", "0", "socket")

@@ -14,7 +14,11 @@ def make_development_node(laptop: Host) -> None:
     laptop.start()
 
 
-def connect_docker_tools(reader: Reader) -> None:
+def connect_docker_tools(reader: Reader, laptop: Host) -> None:
+    reader.run("mkdir /var/run/docker.sock")
+    reader.run_block("docker.sock", {"sudo systemctl restart shoald": "", "sudo ": ""})
+    laptop.stop()
+    laptop.start()
     mount = "-v /var/run/docker.sock:/socket"
     reader.run(f"env -u DOCKER_HOST docker run --rm --pull never {mount} nginx test -S /socket")
 
@@ -40,7 +44,7 @@ def test_develop_guide_goes_to_production_and_back() -> None:
         until(lambda: wait_for_page(laptop, "localhost:8000") == "Edited", "the edit is served", every=0.5)
         reader.run("kill $(cat pid)")
 
-        connect_docker_tools(reader)
+        connect_docker_tools(reader, laptop)
         create_production_context(reader, server)
         assert "Edited" in reader.run_through("curl 203")
         assert {"DEBUG=1", "SECRET_KEY=development"} <= {*reader.run("shoal compose exec web env").split()}

@@ -55,7 +55,7 @@ class DockerSocketListener:
     def _should_claim(self) -> bool:
         hosts = self._settings.hosts
         has_unix_socket = not hosts or any(host.startswith("unix://") for host in hosts)
-        return has_unix_socket and not self._is_configured() and not self._path.belongs_to_docker()
+        return has_unix_socket and not self._is_configured() and self._path.is_available()
 
     def _is_configured(self) -> bool:
         """Return whether the setting `hosts` names the path, which the API server then listens on like any other."""

@@ -13,6 +13,7 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 
+from worker.host.docker_command import has_command_for_docker
 from worker.host.docker_roots import find_docker_roots
 
 _DOCKER_PATH = "run/docker.sock"
@@ -50,6 +51,10 @@ class DockerSocketPath:
 
         # Data outlives an uninstalled Docker. /run/docker shows that a dockerd has run since the boot, wherever it is installed.
         return (self._host / "run/docker").is_dir() and bool(find_docker_roots(self._host))
+
+    def is_available(self) -> bool:
+        """Docker's client counts even without its daemon: a forgotten `docker system prune` must not start to act on Shoal."""
+        return not self.belongs_to_docker() and not has_command_for_docker(self._host)
 
     def claim(self, group: int | None, backlog: int) -> socket.socket:
         """Return a socket that listens at the path, for root and `group`. Raises OSError if the path is taken."""

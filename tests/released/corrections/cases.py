@@ -19,6 +19,12 @@ def _run_script(node: Node, name: str) -> str:
     return output.splitlines()[-1].removeprefix("result: ")
 
 
+def _run_script_without_docker(node: Node, name: str) -> str:
+    node.lab.hosts[0].hide_docker_client()
+    node.lab.cluster.until_ready()
+    return _run_script(node, name)
+
+
 class Correction(NamedTuple):
     """Holds the results of the previous release and of the checkout. `title` is that of the exception in the manual."""
 
@@ -47,7 +53,7 @@ CORRECTIONS = {
     "applied-job": Correction("Jobs in other changes", wrong="run run", right="run"),
     "canceled-job": Correction("Canceled jobs", wrong="running", right="stopped"),
     "second-file-job": Correction("Projects of only jobs", wrong="run run", right="run"),
-    "docker-socket": Correction("Docker's socket", wrong="directory", right="socket"),
+    "docker-socket": Correction("Docker's socket", "directory", "socket", scenario=_run_script_without_docker),
     "docker-command": Correction("The docker command", wrong="refuses", right="works"),
     "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
     "loopback-logs": Correction("Loopback log servers", "apart", "together", scenario=deploy_log_senders, workers=1),

@@ -40,6 +40,7 @@ class FakeMachine:
         monkeypatch.setattr(steps, "NEEDRESTART_FILE", folder / "etc/needrestart/conf.d/shoal.conf")
         monkeypatch.setattr(firewall_config, "CONFIG_FILE", folder / "etc/shoal/firewall.json")
         monkeypatch.setattr(docker_shim, "SHIM_FILE", folder / "local/docker")
+        monkeypatch.setattr(docker_shim, "PACKAGED_CLIENTS", ())
         monkeypatch.setattr(steps, "DOCKER_SOCKET", DockerSocketPath(folder))
         monkeypatch.setattr(kernel_limits, "SYSCTL_DIR", folder / "sys")
         for limit in kernel_limits.KERNEL_LIMITS:
@@ -278,6 +279,16 @@ def test_docker_command_does_not_hide_dockers_client(machine: FakeMachine) -> No
     machine.add_commands("docker")
     assert command.main(["--docker-command", "--yes"]) == 1
     assert not docker_shim.SHIM_FILE.exists()
+
+
+def test_docker_command_records_the_request_next_to_a_packaged_client(
+    machine: FakeMachine, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    machine.add_commands("docker")
+    monkeypatch.setattr(docker_shim, "PACKAGED_CLIENTS", (str(machine.bin_dir / "docker"),))
+    assert command.main(["--docker-command", "--yes"]) == 0
+    assert docker_shim.is_shim_working()
+    assert "reaches Shoal once shoald restarts" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("is_shoals", [True, False])

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from common.settings import DaemonSettings
+from shoal.install import docker_shim
 from worker.api.docker_listener import DockerSocketListener
 from worker.host.docker_socket import DockerSocketPath
 
@@ -97,3 +98,27 @@ def test_claim_loses_against_a_docker_that_has_just_started(path: DockerSocketPa
     with pytest.raises(FileExistsError):
         path.claim(None, backlog=1)
     assert path.path.stat().st_ino == inode
+
+
+@pytest.mark.parametrize(
+    ("client", "shim", "is_claimed"),
+    [
+        ("usr/bin/docker", "", False),
+        ("usr/local/bin/docker", "", False),
+        ("usr/bin/docker", "refusing", False),
+        ("usr/bin/docker", "working", True),
+        ("", "refusing", True),
+    ],
+)
+def test_path_is_left_to_dockers_client_until_an_admin_asks(
+    path: DockerSocketPath, monkeypatch: pytest.MonkeyPatch, client: str, shim: str, is_claimed: bool
+) -> None:
+    monkeypatch.setattr(docker_shim, "SHIM_FILE", Path("usr/local/bin/docker"))
+    if client:
+        Path(client).parent.mkdir(parents=True)
+        Path(client).touch()
+    if shim:
+        docker_shim.install_shim(runs_client=shim == "working")
+
+    with DockerSocketListener(INSTALLED, path):
+        assert path.path.exists() == is_claimed
