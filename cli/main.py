@@ -66,7 +66,7 @@ def shoal(
 ) -> None:
     """Run containers on one machine or across a cluster."""
     if config:
-        os.environ["SHOAL_CONFIG"] = config
+        os.environ["DOCKER_CONFIG" if as_docker else "SHOAL_CONFIG"] = config
     connection_options = ConnectionOptions(
         host, context, tls, tlsverify, tlscacert, tlscert, tlskey, is_docker_command=as_docker
     )

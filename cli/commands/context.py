@@ -198,12 +198,17 @@ def show(session: CliSession) -> None:
 @name_argument("CONTEXT")
 @click.pass_obj
 def use(session: CliSession, name: str) -> None:
-    contexts.set_current_context(name)
+    is_docker_command = session.connection_options.is_docker_command
+    if not is_docker_command:
+        contexts.set_current_context(name)
+    elif name != contexts.DEFAULT_CONTEXT:
+        raise CliError(f"Shoal's `docker` has no current context: set DOCKER_CONTEXT={name}, or pass --context {name}")
+
     print(f'{name}\nCurrent context is now "{name}"')
     if session.context_name == name:
         return
-    if session.connection_options.is_docker_command:
-        warning = f"Only `shoal` uses the current context. For `docker`, set DOCKER_CONTEXT={name}."
+    if is_docker_command:
+        warning = "DOCKER_CONTEXT or --context overrides the context."
     else:
         warning = "SHOAL_HOST or DOCKER_HOST is set and overrides the context. Unset it to use the context."
     echo(f"Warning: {warning}", err=True)

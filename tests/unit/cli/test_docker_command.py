@@ -52,6 +52,24 @@ def test_probes_of_install_scripts_succeed(arguments: list[str]) -> None:
     assert run_command_line(["--as-docker", *arguments]) == 0
 
 
-def test_context_use_says_that_docker_ignores_it(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run_command_line(["--as-docker", "context", "use", "production"]) == 0
-    assert "DOCKER_CONTEXT=production" in capsys.readouterr().err
+@pytest.mark.parametrize(("name", "exit_code"), [("default", 0), ("staging", 1)])
+def test_context_use_leaves_the_context_of_shoal_alone(
+    name: str, exit_code: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    contexts.save_context(contexts.new_context("staging", [OTHER]))
+    assert run_command_line(["--as-docker", "context", "use", name]) == exit_code
+    assert ("DOCKER_CONTEXT=staging" in capsys.readouterr().err) == bool(exit_code)
+    assert contexts.current_context() == "production"
+
+
+def test_config_flag_selects_dockers_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = tmp_path / "usual/config.json"
+    given = tmp_path / "given/config.json"
+    for file in (usual, given):
+        file.parent.mkdir()
+        file.write_text('{"auths": {"registry.example": {"auth": "YTpi"}}}')
+    monkeypatch.setenv("DOCKER_CONFIG", str(usual.parent))
+
+    assert run_command_line(["--as-docker", "--config", str(given.parent), "logout", "registry.example"]) == 0
+    assert "registry.example" in usual.read_text()
+    assert "registry.example" not in given.read_text()
