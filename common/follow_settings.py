@@ -11,13 +11,9 @@ from common.fs.gitsource import normalize_git_url
 def merge_follow_settings(previous: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
     """Apply `changes`, which include the URL, to the JSON form of a GitOpsSource. Raises InvalidArgument."""
     kept = dict(previous)
-    if kept and not is_same_server(kept.get("URL", ""), changes["URL"]):
+    if kept and _server_of(kept.get("URL", "")) != _server_of(changes["URL"]):
         kept.pop("Secret", None)  # a token must not reach another server
     return {**kept, **changes}
-
-
-def is_same_server(repository: str, other: str) -> bool:
-    return _server_of(repository) == _server_of(other)
 
 
 def _server_of(repository: str) -> str:

@@ -1,14 +1,14 @@
 """Stores the user name of a followed repository's URL, as in https://NAME@host/path.
 
-The name can be a token, so it is encrypted, and the stored URL lacks it. Like the stack's secret, it is kept until a request has
-another name or another server.
+The name can be a token, so it is encrypted, and the stored URL lacks it. It is kept until a request has another name or another
+repository.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from common.follow_settings import is_same_server
+from common.fs.gitsource import normalize_git_url
 from common.model import Stack
 from common.model.feature_gates import GIT_LOGINS
 from manager.state.vault import Vault
@@ -25,14 +25,20 @@ def seal_login(view: StoreView, stack: Stack, url: str, login: str, vault: Vault
 
 
 def unseal_login(stack: Stack, url: str, vault: Vault) -> str:
-    """Return the stored name if it belongs to the server of `url`, or "". Raises Unavailable."""
+    """Return the stored name if it belongs to the repository `url`, or "". Raises Unavailable."""
     return vault.unseal(stack.id, stack.sealed_login).decode() if _is_login_for(stack, url) else ""
 
 
 def find_login(stacks: Iterable[Stack], url: str, vault: Vault) -> str:
-    """Return the first name that one of the stacks has stored for the server of `url`, or ""."""
+    """Return the first name that one of the stacks has stored for the repository `url`, or ""."""
     return next(filter(None, (unseal_login(stack, url, vault) for stack in stacks)), "")
 
 
 def _is_login_for(stack: Stack, url: str) -> bool:
-    return bool(stack.sealed_login) and stack.follow is not None and is_same_server(stack.follow.url, url)
+    if not stack.sealed_login or stack.follow is None:
+        return False
+    return _repository_of(stack.follow.url) == _repository_of(url)
+
+
+def _repository_of(url: str) -> str:
+    return normalize_git_url(url).rstrip("/").removesuffix(".git")

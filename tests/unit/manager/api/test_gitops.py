@@ -607,13 +607,14 @@ async def test_user_name_of_the_url_is_stored_encrypted(
     ("url", "expected"),
     [
         (URL, "anna"),
-        ("https://git.example/other.git", "anna"),
+        ("https://git.example/shop", "anna"),
+        ("https://git.example/other.git", ""),
         ("https://bob@git.example/shop.git", "bob"),
         ("https://other.example/shop.git", ""),
         ("http://git.example/shop.git", ""),
     ],
 )
-async def test_user_name_is_kept_only_for_its_server(
+async def test_user_name_is_kept_only_for_its_repository(
     manager: Api, leader: GitOpsHarness, repository: FakeRepository, url: str, expected: str
 ) -> None:
     await enable_sync(manager, URL="https://anna@git.example/shop.git")
