@@ -12,6 +12,7 @@ from cli.escape import echo
 from cli.names.containers import running_tasks, task_container_id
 from cli.names.dependencies import sort_by_dependencies
 from cli.names.older_managers import is_older_manager_error, start_one_by_one, stop_one_by_one
+from cli.names.port_retries import PortRetries
 from cli.names.services import Service, is_one_off
 from cli.service.health import (
     ServiceHealth,
@@ -123,6 +124,7 @@ def start_services_and_wait(client: DaemonClient, services: Iterable[Service], t
 def wait_until_started(client: DaemonClient, services: list[Service], timeout: int = 0) -> None:
     """Wait until the services are healthy. Raises CliError if one fails, is stopped or removed, or exceeds `timeout` seconds."""
     deadline = client.clock.monotonic() + timeout
+    port_retries = PortRetries(client)
     for service, health in _watch_unsettled(client, sort_by_dependencies(services), stopped=False):
         name = service["Spec"]["Name"]
         if service.get("Stopped"):
@@ -131,6 +133,7 @@ def wait_until_started(client: DaemonClient, services: list[Service], timeout: i
             Reason.DEPENDENCY_RESTARTING,
             Reason.VOLUME_MOVING,
         )
+        is_temporary = is_temporary or port_retries.is_pending(service, health)
         if not is_temporary or health.awaits_approval:
             raise CliError(f"service {name} was started but is not running: {health.reason}")
         if timeout and client.clock.monotonic() > deadline:

@@ -1,7 +1,7 @@
 """Tells nodes that a user has asked for a service's ports again.
 
 A node leaves a port to a host process for some minutes after it has seen it (worker/network/services/foreign_ports.py). The
-service's *claim* changes with each deploy or restart, and a new claim ends that wait.
+service's *claim* changes with each deploy or restart, and a new claim ends that wait if the port is free.
 """
 
 from __future__ import annotations

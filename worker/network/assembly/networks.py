@@ -256,6 +256,7 @@ class LocalNetworkManager:
             (self._dns.resolver.run, "resolver"),
             (self._relays.run, "published port relay"),
             (self._attachments.retry_failed_detaches, "network detach retries"),
+            (self.foreign_ports.watch_holds, "ports of host processes"),
         )
         # A daemon with another root, such as a test's, ignores the host's Docker.
         if not self._settings.instance_suffix:

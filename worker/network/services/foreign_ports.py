@@ -4,10 +4,11 @@ Each record is a file, so it also applies at boot. The registry's default port a
 `localhost` routes are *optional*, so their records stay until an administrator deletes them.
 A port that a service publishes is *held* instead:
 
-1. A hold ends HOLD_DURATION after a host process was last seen on the port.
+1. A hold ends HOLD_DURATION after a host process was last seen on the port. While a service claims the port, the node checks
+   it every HOLD_CHECK_INTERVAL, because a task's retries can be further apart than the hold lasts.
 2. Clocks do not compare across boots, so a hold from an earlier boot counts from the daemon's start.
-3. A new claim (manager/state/services/port_claims.py) ends it. The claims that a starting daemon finds are not new: they may be
-   days old, and sshd may not have started yet.
+3. A new claim (manager/state/services/port_claims.py) ends it if the next check, which starts immediately, finds the port free.
+   The claims that a starting daemon finds are not new: they may be days old, and sshd may not have started yet.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -23,13 +25,15 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from common.aio.timeouts import wait_event
 from common.fs.durable import write_file_atomically
-from common.model import NodeDescription
+from common.model import NodeDescription, TaskState
 from common.protocol.wire import Assignments
 from worker.host.docker_roots import find_docker_roots
 from worker.network.services.host_listeners import HostPort, find_host_listeners
 
 HOLD_DURATION = 300.0  # seconds
+HOLD_CHECK_INTERVAL = 10.0  # seconds
 MIN_CONFLICT_DURATION = 1.0  # seconds; a shorter conflict may be with an exiting process of Shoal's own
 SCAN_INTERVAL = 5.0  # seconds
 SCAN_INTERVAL_WITHOUT_DOCKER = 60.0  # seconds
@@ -72,7 +76,11 @@ class ForeignPorts:
         self._holds: dict[HostPort, PortHold] = {}
         self._occupied: set[HostPort] = set()  # at their last check
         self._claims: dict[HostPort, frozenset[str]] = {}
+        self._addresses: dict[HostPort, set[str]] = {}  # on which services want each port
         self._has_confirmed_claims = False
+        self._reclaimed: set[HostPort] = set()  # held ports with a new claim that has not been checked
+        self._check_lock = asyncio.Lock()
+        self._check_requested = asyncio.Event()
 
     def __contains__(self, port: int) -> bool:
         return port in self._optional and (port in self._unsaved or self._record_path(port).exists())
@@ -102,16 +110,19 @@ class ForeignPorts:
         self.end_expired_holds()
 
     def set_desired(self, assignments: Assignments, *, confirmed: bool) -> None:
-        """End the holds on the ports that a user has asked for again."""
+        """Request a check of the held ports that a user has asked for again."""
         self._claims = _collect_claims(assignments)
+        self._addresses = _collect_addresses(assignments)
         for port, hold in [*self._holds.items()]:
             claims = self._claims.get(port, frozenset())
             if claims <= hold.claims:
                 continue
+            if self._has_confirmed_claims and port not in self._addresses:
+                continue  # only stopped tasks have the claim so far
+            self._save_hold(port, replace(hold, claims=hold.claims | claims))
             if self._has_confirmed_claims:
-                self._end_hold(port)
-            else:
-                self._save_hold(port, replace(hold, claims=hold.claims | claims))
+                self._reclaimed.add(port)
+                self._check_requested.set()
         self._has_confirmed_claims |= confirmed
 
     def is_held(self, port: HostPort) -> bool:
@@ -128,8 +139,38 @@ class ForeignPorts:
         if not ports:
             return
 
-        occupied = await asyncio.to_thread(find_host_listeners, ports, address)
+        async with self._check_lock:
+            occupied = await asyncio.to_thread(find_host_listeners, ports, address)
+            self._record_check(ports, occupied)
+
+    async def watch_holds(self) -> None:
+        while True:
+            await wait_event(HOLD_CHECK_INTERVAL if self._holds else None, self._check_requested)
+            self._check_requested.clear()
+            await self.check_holds()
+
+    async def check_holds(self) -> None:
+        """Renew the holds on the claimed ports whose processes still listen. The others expire, or end because of a new claim."""
+        async with self._check_lock:
+            self.end_expired_holds()
+            reclaimed = set(self._reclaimed)
+            wanted = {port: self._addresses[port] for port in self._holds if port in self._addresses}
+            occupied = await asyncio.to_thread(_find_occupied, wanted)
+
+            self._record_check(wanted, occupied)
+            self._reclaimed -= reclaimed
+            for port in reclaimed.intersection(wanted, self._holds) - occupied:
+                self._end_hold(port)
+
+    async def settle_new_claims(self) -> None:
+        """Call this before deciding whether to take a port, so that a deploy or restart gets a free one immediately."""
+        if self._reclaimed:
+            await self.check_holds()
+
+    def _record_check(self, ports: Collection[HostPort], occupied: set[HostPort]) -> None:
         self._occupied = self._occupied.difference(ports) | occupied
+        if occupied and not self._holds:
+            self._check_requested.set()  # `watch_holds` has no timer without a hold
         for port in occupied:
             claims = self._claims.get(port, frozenset())
             self._save_hold(port, PortHold(boot=self._boot, seen_at=seconds_since_boot(), claims=claims))
@@ -228,6 +269,27 @@ def _collect_claims(assignments: Assignments) -> dict[HostPort, frozenset[str]]:
             port = HostPort(config.protocol, config.published_port)
             claims[port] = claims.get(port, frozenset()) | {claim}
     return claims
+
+
+def _collect_addresses(assignments: Assignments) -> dict[HostPort, set[str]]:
+    """Return the addresses on which each port is requested. "" stands for all of them."""
+    configs = [config for endpoint in assignments.endpoints.values() for config in endpoint.ports]
+    for task in assignments.tasks.values():
+        if task.desired_state.order < TaskState.SHUTDOWN.order:
+            configs += task.endpoint_ports
+
+    addresses: dict[HostPort, set[str]] = {}
+    for config in configs:
+        addresses.setdefault(HostPort(config.protocol, config.published_port), set()).add(config.host_ip)
+    return addresses
+
+
+def _find_occupied(wanted: dict[HostPort, set[str]]) -> set[HostPort]:
+    by_address: dict[str, set[HostPort]] = defaultdict(set)
+    for port, addresses in wanted.items():
+        for address in addresses:
+            by_address[address].add(port)
+    return {port for address, ports in by_address.items() for port in find_host_listeners(ports, address)}
 
 
 def _read_published_ranges(host_config: Path) -> Iterator[range]:

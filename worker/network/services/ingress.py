@@ -56,6 +56,7 @@ class IngressPorts:
 
         A port without backends rejects connections, unless a local container also publishes it.
         """
+        await self._foreign.settle_new_claims()
         self._reserve_ports(desired, mesh)
         available = {front: backends for front, backends in desired.items() if front not in self._conflicting}
         desired = {front: backends for front, backends in available.items() if backends or front in self._reserved}

@@ -16,6 +16,7 @@ from worker.network.services.host_listeners import HostPort
 @asynccontextmanager
 async def respect_host_processes(foreign: ForeignPorts, mappings: Iterable[PortMapping]) -> AsyncIterator[None]:
     """Wrap the reservation of a task's ports. Raises ShoalError instead of running the block if one of them is held."""
+    await foreign.settle_new_claims()
     foreign.end_expired_holds()
     fixed = [mapping for mapping in mappings if mapping.host_port and not mapping.last_host_port]
     held = [mapping for mapping in fixed if foreign.is_held(_host_port(mapping))]

@@ -52,8 +52,8 @@ def ingress(claim: str) -> Assignments:
     return Assignments(endpoints={endpoint.id: endpoint})
 
 
-def host_mode(claim: str) -> Assignments:
-    ports = (PortConfig(protocol="tcp", published_port=22, publish_mode="host"),)
+def host_mode(claim: str, address: str = "") -> Assignments:
+    ports = (PortConfig(protocol="tcp", published_port=22, publish_mode="host", host_ip=address),)
     return Assignments(tasks={"t": Task(id="t", endpoint_ports=ports, port_claim=claim)})
 
 
@@ -108,8 +108,55 @@ async def test_only_a_new_claim_ends_a_hold(host: Host, renewed: Assignments) ->
         foreign.set_desired(assignments, confirmed=True)
         assert foreign.is_held(SSH)
     foreign.set_desired(renewed, confirmed=True)
+    await foreign.settle_new_claims()
     assert not foreign.is_held(SSH)
     assert not host.start_daemon().is_held(SSH)
+
+
+@pytest.mark.parametrize("renewed", [ingress("b"), host_mode("b")])
+async def test_new_claim_leaves_the_hold_of_a_listening_process(host: Host, renewed: Assignments) -> None:
+    foreign = host.start_daemon()
+    foreign.set_desired(ingress("a"), confirmed=True)
+    await foreign.check_published_ports([SSH])
+    foreign.set_desired(renewed, confirmed=True)
+    assert foreign.is_held(SSH)
+    await foreign.settle_new_claims()
+
+    host.listening.clear()
+    foreign.set_desired(renewed, confirmed=True)
+    await foreign.check_holds()
+    assert foreign.is_held(SSH)
+
+
+async def test_new_claim_on_another_address_ends_the_hold(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(foreign_ports, "find_host_listeners", lambda _, address: set() if address else {SSH})
+    foreign = host.start_daemon()
+    foreign.set_desired(host_mode("a"), confirmed=True)
+    await foreign.check_published_ports([SSH])
+    foreign.set_desired(host_mode("b", "192.0.2.1"), confirmed=True)
+    await foreign.settle_new_claims()
+    assert not foreign.is_held(SSH)
+
+
+@pytest.mark.parametrize("is_claimed", [True, False])
+async def test_timer_renews_the_hold_while_a_task_waits(
+    host: Host, monkeypatch: pytest.MonkeyPatch, is_claimed: bool
+) -> None:
+    foreign = host.start_daemon()
+    foreign.set_desired(host_mode("a") if is_claimed else Assignments(), confirmed=True)
+    await foreign.check_published_ports([SSH])
+    end = host.uptime + 2 * HOLD_DURATION
+
+    async def pass_time(seconds: float | None, _: object) -> None:
+        if seconds is None or host.uptime >= end:
+            raise TimeoutError
+        host.uptime += seconds
+
+    monkeypatch.setattr(foreign_ports, "wait_event", pass_time)
+    with pytest.raises(TimeoutError):
+        await foreign.watch_holds()
+    assert foreign.is_held(SSH) == is_claimed
+    assert (host.uptime < end) != is_claimed  # no timer runs without a hold
 
 
 async def test_task_waits_for_the_port_on_which_it_has_failed(host: Host) -> None:
