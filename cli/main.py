@@ -65,8 +65,10 @@ def shoal(
     tlsverify: bool,
 ) -> None:
     """Run containers on one machine or across a cluster."""
-    if config:
-        os.environ["DOCKER_CONFIG" if as_docker else "SHOAL_CONFIG"] = config
+    if config and as_docker:
+        os.environ["DOCKER_CONFIG"] = config
+    elif config:
+        os.environ["SHOAL_CONFIG"] = config
     connection_options = ConnectionOptions(
         host, context, tls, tlsverify, tlscacert, tlscert, tlskey, is_docker_command=as_docker
     )
