@@ -370,7 +370,16 @@ def _create_stack_logs(client: DaemonClient, deployed: _Deployed) -> StackLogs:
 
 def _print_addresses(deployed: _Deployed, *, include_empty: bool = False) -> None:
     project = deployed.project
-    print_service_addresses(deployed.node, project.name, _selected_services(project), include_empty=include_empty)
+    host_network_users = [
+        key for key, each in project.compose["services"].items() if each.get("network_mode") == "host"
+    ]
+    print_service_addresses(
+        deployed.node,
+        project.name,
+        _selected_services(project),
+        include_empty=include_empty,
+        host_network_users=host_network_users,
+    )
     print_preview_summary(deployed.node.client, project)
 
 

@@ -12,7 +12,7 @@ from cli.api.urls import with_query
 from cli.escape import echo
 from cli.names.services import compose_service_name
 from cli.stack.deployed.node import DeployTargetNode
-from cli.stack.watch.pins import PINS_PATH, node_port_addresses, print_data_locations
+from cli.stack.watch.pins import PINS_PATH, host_network_addresses, node_port_addresses, print_data_locations
 from common.compose.names import STACK_LABEL
 from common.text.addresses import join_host_port
 
@@ -28,12 +28,20 @@ Service = dict[str, Any]
 
 
 def print_service_addresses(
-    node: DeployTargetNode, stack: str, names: Collection[str], *, include_empty: bool = False
+    node: DeployTargetNode,
+    stack: str,
+    names: Collection[str],
+    *,
+    include_empty: bool = False,
+    host_network_users: Collection[str] = (),
 ) -> None:
     """Print each named service's addresses to stderr. Services without any are skipped, unless `include_empty`."""
     with node.client.prefetch([with_query(PINS_PATH, {"stack": stack})]):
         services = _wait_for_ports(node.client, stack)
         by_name = {name: [*service_addresses(node, service)] for name, service in services.items() if name in names}
+        for name in by_name.keys() & host_network_users:
+            if not node.is_only_node:
+                by_name[name] += host_network_addresses(node.client, services[name])
         if any(service.get("URLs") for name, service in services.items() if name in names):
             _wait_for_routes(node.client)
         print_data_locations(node, stack)

@@ -46,8 +46,7 @@ def describe_host_data(stack: str, paths_by_node: Mapping[str, Sequence[str]]) -
 
 def node_port_addresses(client: DaemonClient, service: dict[str, Any], port: dict[str, Any]) -> Iterator[str]:
     """Yield the address of a host-mode port on each node with a task, as in "127.0.0.1:3000 on node2"."""
-    tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
-    node_ids = sorted({task["NodeID"] for task in tasks if task.get("NodeID")})
+    node_ids = _list_task_nodes(client, service)
     number = port["PublishedPort"]
     if not node_ids or len(node_ids) > _MAX_LISTED_NODES:
         yield f"port {number}/{port['Protocol']} on each node that runs a task"
@@ -61,3 +60,19 @@ def node_port_addresses(client: DaemonClient, service: dict[str, Any], port: dic
         yield escape_control_chars(
             f"{join_host_port(address, str(number))}{suffix} on {node['Description']['Hostname']}"
         )
+
+
+def host_network_addresses(client: DaemonClient, service: dict[str, Any]) -> Iterator[str]:
+    """Yield the nodes whose network a service uses, as in "host network on node2". Its ports are not known."""
+    node_ids = _list_task_nodes(client, service)
+    if len(node_ids) > _MAX_LISTED_NODES:
+        yield "host network on each node that runs a task"
+        return
+
+    for node in (client.get(object_path("nodes", id)) for id in node_ids):
+        yield escape_control_chars(f"host network on {node['Description']['Hostname']}")
+
+
+def _list_task_nodes(client: DaemonClient, service: dict[str, Any]) -> list[str]:
+    tasks = client.get("/tasks", filters={"service": [service["ID"]], "desired-state": ["running"]})
+    return sorted({task["NodeID"] for task in tasks if task.get("NodeID")})

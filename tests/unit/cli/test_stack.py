@@ -329,6 +329,24 @@ def test_urls_are_printed_after_proxies_are_ready(
     assert capsys.readouterr().err == "web  https://shop.example.com\n"
 
 
+@pytest.mark.parametrize(("nodes", "expected"), [(1, ""), (3, "agent  host network on node2\n")])
+def test_node_of_a_service_with_the_host_network_is_named_on_a_cluster(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], nodes: int, expected: str
+) -> None:
+    labels = {"com.docker.stack.namespace": "shop"}
+    services = [{"ID": key, "Spec": {"Name": f"shop_{key}", "Labels": labels}} for key in ("agent", "web")]
+    responses = {
+        "GET /services": json_response(services),
+        "GET /info": json_response({"Swarm": {"Nodes": nodes}}),
+        "GET /tasks": json_response([{"NodeID": "n2"}]),
+        "GET /nodes/n2": json_response({"Description": {"Hostname": "node2"}}),
+    }
+    with fake_daemon(tmp_path, responses) as daemon:
+        client = DaemonClient(Endpoint(daemon.url, path=daemon.url.removeprefix("unix://")))
+        print_service_addresses(DeployTargetNode(client), "shop", ["agent", "web"], host_network_users=["agent"])
+    assert capsys.readouterr().err == expected
+
+
 def test_services_that_share_a_build_are_built_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "Dockerfile").write_text("FROM x")
     shared = {"context": str(tmp_path), "args": {"A": "1"}}
