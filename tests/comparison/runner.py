@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from examples.lab.processes import load_factor
-from tests.comparison.command import Command, parse_command
+from tests.comparison.command import Command, parse_command, split_service_name
 from tests.comparison.differences import DIFFERENCES_BY_NAME, find_difference
 from tests.comparison.history import NodeHistory, Token
 from tests.comparison.limits import is_protected_stop
@@ -377,6 +377,8 @@ class SequenceRunner:
             for check, name in mismatches.items()
             if check.service and DIFFERENCES_BY_NAME[name].diverges
         }
+        if "network_in_use_is_kept" in mismatches.values():
+            node.diverged |= dict.fromkeys(_find_disconnected_services(node), "network_in_use_is_kept")
         node.end_step(mismatches)
 
     def _count_stops(self, node: NodeHistory) -> None:
@@ -407,6 +409,15 @@ class SequenceRunner:
 
         checks += _check_job_without_files(node)
         return [check for check in checks if not check.token or check.token in node.tokens]
+
+
+def _find_disconnected_services(node: NodeHistory) -> set[str]:
+    """Return those that Compose has stopped for a network that it then failed to recreate. That shows only when they start."""
+    if not node.docker_result.code:
+        return set()
+    stopped = node.docker_now.services - node.docker_now.running.keys()
+    containers = {service: "-".join(split_service_name(service)) for service in stopped}
+    return {service for service in stopped if f"{containers[service]}-1 Stopping" in node.docker_result.output}
 
 
 def _has_port_clash(node: NodeHistory) -> bool:
