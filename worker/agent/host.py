@@ -189,14 +189,22 @@ class EngineTaskHost:
             container, version, self.task_volumes.is_service_active
         )
         await self._project_mounts.prepare(container)
-        if not self.settings.dev and self._namespaces.find_awaited_service(container):
+        if self._awaits_owner(container):
             return self._inspect(id)  # its owner has stopped meanwhile, and the agent starts it again later
         claim_container_name(self.containers, container)
         self._namespaces.bind(container)
-        if await self.containers.start(id):
-            self.hooks.launch_post_start(container)
+        try:
+            if await self.containers.start(id):
+                self.hooks.launch_post_start(container)
+        except ShoalError:
+            if self._awaits_owner(container):
+                return self._inspect(id)  # its owner has exited during the start, which is not this task's failure
+            raise
         await self.lease.kill_if_expired(container)
         return await self._with_exit_message(self._inspect(id))
+
+    def _awaits_owner(self, container: Container) -> bool:
+        return not self.settings.dev and bool(self._namespaces.find_awaited_service(container))
 
     async def update_project_files(self, task: Task) -> None:
         self._project_mounts.adopt_generations(task)
