@@ -335,6 +335,59 @@ def test_rollback_takes_back_the_port_and_route_from_a_new_owner(port: str | Ent
     assert not [*find_invariant_violations(cluster.view)]
 
 
+class BrokenOwnerServers(PortMovingServers):
+    """The image "sick" never becomes healthy. As on a real node, a sharer does not start while `vpn` is broken."""
+
+    def behavior(self, task: Task) -> Behavior:
+        image = self.image_of(task)
+        if image == "sick":
+            fault = Fault(TaskState.STARTING, 3, TaskState.RUNNING, "unhealthy container", Reason.UNHEALTHY)
+            return Behavior(fault=fault, start_time=3)
+        if image == "broken":
+            return Behavior(fault=Fault(TaskState.RUNNING, 1, error="bad key"))
+        if task_spec(self.view, task).container_spec.network_mode.startswith("service:") and self._is_vpn_broken():
+            return Behavior(prepare_time=3600)
+        return super().behavior(task)
+
+    def _is_vpn_broken(self) -> bool:
+        return self.named("vpn").spec.task_template.container_spec.image.startswith(("broken", "sick"))
+
+
+@pytest.mark.parametrize("restart", ["any", "none"])
+@pytest.mark.parametrize(("owner", "cause"), [("broken", "bad key"), ("sick", "unhealthy container")])
+def test_broken_new_owner_rolls_back_its_sharer_until_it_is_fixed(owner: str, cause: str, restart: str) -> None:
+    cluster = BrokenOwnerServers()
+    cluster.up(app=service(ports=["8080:8080"]))
+    deploy = {"restart_policy": {"condition": restart}}
+    cluster.up(vpn=service(owner, ports=["8080:8080"], deploy=deploy), app=sharer("next"))
+    app = cluster.named("app")
+    assert cluster.images("app") == ["good"]
+    assert app.update_status.state == "rollback_completed"
+    assert app.update_status.message.endswith(f"vpn, whose namespace it shares, failed: {cause}")
+    assert [port.published_port for port in app.endpoint.ports] == [8080]
+
+    cluster.up(vpn=service(ports=["8080:8080"], deploy=deploy), app=sharer("next"))
+    assert cluster.images("vpn", "app") == ["good", "next"]
+
+
+def test_new_owner_that_fits_no_node_gives_the_port_back() -> None:
+    cluster = PortMovingServers()
+    cluster.up(app=service(ports=["8080:8080"]))
+    cluster.up(vpn=service(node="==missing", ports=["8080:8080"]), app=sharer("next"))
+    app = cluster.named("app")
+    assert cluster.images("app") == ["good"]
+    assert "whose namespace it shares, failed: no suitable node" in app.update_status.message
+    assert [port.published_port for port in app.endpoint.ports] == [8080]
+
+
+def test_broken_new_owner_rolls_back_an_indirect_sharer() -> None:
+    cluster = BrokenOwnerServers()
+    cluster.up(app=service())
+    cluster.up(vpn=service("broken"), proxy=sharer(), app=sharer("next", owner="proxy"))
+    assert cluster.images("app") == ["good"]
+    assert cluster.named("app").update_status.state == "rollback_completed"
+
+
 def test_port_moves_to_the_owner_again_after_a_rollback() -> None:
     cluster = PortMovingServers()
     cluster.up(app=service(ports=["8080:8080"]))

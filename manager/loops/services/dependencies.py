@@ -3,7 +3,8 @@
 Blocked tasks already exist, with desired state READY. The restart loop starts them, and the updater replaces older tasks.
 
 If a dependency has `restart` set, updating the dependency also restarts the dependent service. If a dependency is rolled back, is removed
-or has failed for good, the update that waits for it is rolled back too, unless it has another failure action.
+or has failed for good, the update that waits for it is rolled back too, unless it has another failure action. So is the update of a
+service that shares the namespace of a failed one.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from common.model import EPOCH, Service, Task
 from common.model.service import Dependency
 from common.specs.project_mounts import project_volume_images
 from manager.loops.base import Requeue
+from manager.loops.services.failed_owners import describe_owner_failure, find_owner_deadline
 from manager.loops.updates.rollback import UpdateFailure, roll_back_service
 from manager.state.services.dependencies import (
     first_unmet_dependency,
@@ -29,6 +31,7 @@ from manager.state.services.dependencies import (
 )
 from manager.state.services.policy import service_policy
 from manager.state.services.rerun_facts import is_rerun_prevented
+from manager.state.tasks.sidecars import list_other_members, list_sharers
 from manager.state.tasks.slots import NOT_UNBLOCKED, awaits_dependencies, current_generation, is_job, timedelta_from_ns
 from manager.state.tasks.task_counts import tasks_in_phase
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
@@ -59,12 +62,20 @@ class ServiceDependencyLoop:
         kind, _, id = key.partition(":")
         if kind == "service":
             service = view.get(Service, id)
-            return [*_reconcile_service(view, service)] if service else []
+            return _reconcile_services(view, [service]) if service else []
         if kind == "name":
             return _reconcile_services(view, view.find(Service, "depends_on", id))
         dependency = view.get(Service, id)
-        dependents = view.find(Service, "depends_on", dependency.spec.name.lower()) if dependency else ()
-        return _reconcile_services(view, filter(awaits_dependencies, dependents))
+        return _reconcile_services(view, _list_waiting_services(view, dependency)) if dependency else []
+
+
+def _list_waiting_services(view: StoreView, dependency: Service) -> list[Service]:
+    """Return the services that the tasks of `dependency` can unblock or roll back."""
+    dependents = view.find(Service, "depends_on", dependency.spec.name.lower())
+    waiting = {each.id: each for each in dependents if awaits_dependencies(each)}
+    if list_sharers(view, dependency):
+        waiting |= {each.id: each for each in list_other_members(view, dependency) if each.fallback}
+    return [*waiting.values()]
 
 
 def _reconcile_services(view: StoreView, services: Iterable[Service]) -> list[Change | Requeue]:
@@ -79,6 +90,8 @@ def _reconcile_services(view: StoreView, services: Iterable[Service]) -> list[Ch
             results += changes
         else:
             results.append(Requeue(f"service:{service.id}", view.now))
+        if not changes and (deadline := find_owner_deadline(view, service)):
+            results.append(Requeue(f"service:{service.id}", deadline))
     return results
 
 
@@ -86,7 +99,9 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
     if service.pending_delete or not service.spec.depends_on:
         return
     generations, status = _dependency_generations(view, service), service.update_status
-    if not awaits_dependencies(service):
+    if rollback := _roll_back_with_owner(view, service):
+        yield from rollback
+    elif not awaits_dependencies(service):
         changed = any(
             service.dependency_generations.get(name, current) != current for name, current in generations.items()
         )
@@ -114,6 +129,13 @@ def _reconcile_service(view: StoreView, service: Service) -> Iterator[Change]:
 def _has_held_trial_task(view: StoreView, service: Service) -> bool:
     """Return whether the update has already created a task, which would not count toward it if its start time moved."""
     return service.fallback is not None and next(tasks_in_phase(view, service, "pending"), None) is not None
+
+
+def _roll_back_with_owner(view: StoreView, service: Service) -> list[Change]:
+    if message := describe_owner_failure(view, service):
+        with suppress(ShoalError):  # the update then continues, and reports the owner that it waits for
+            return roll_back_service(view, service, UpdateFailure(message)).changes
+    return []
 
 
 def _roll_back_with_dependency(view: StoreView, service: Service) -> list[Change]:
