@@ -11,6 +11,7 @@ from common.model.slot_pin import PATH_MISSING
 from common.one_off import ONE_OFF_LABEL
 from common.specs.bind_mounts import normalize_host_path
 from common.specs.devices import NVIDIA_RUNTIME, is_nvidia_gpu
+from common.specs.docker_socket import find_socket_directory
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
 from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, has_constraints
@@ -34,6 +35,7 @@ def spec_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:
     yield from shared_volume_warnings(view, spec)
     yield from traefik_label_warnings(view, spec)
     yield from _docker_socket_warnings(view, spec)
+    yield from _socket_directory_warnings(spec)
     yield from _docker_volume_warnings(view, spec)
     yield from _runtime_warnings(view, spec)
     yield from _privileged_device_warnings(view, spec)
@@ -67,6 +69,18 @@ def _docker_socket_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]
         yield (
             "the Docker socket lists only the containers of its own node, so this service does not see those on other "
             "nodes: give it and the services that it must see the same placement constraint"
+        )
+
+
+def _socket_directory_warnings(spec: ServiceSpec) -> Iterator[str]:
+    """Warn even if no node has Docker yet, because installing it switches the running tasks."""
+    container = spec.task_template.container_spec
+    if container is None or not runtime_policy(spec.labels).runs_unmodified_files:
+        return
+    if directory := find_socket_directory(container.mounts):
+        yield (
+            f"the docker.sock in the mounted directory {directory} leads to Docker on a node that has Docker, or installs it "
+            "later: to always reach Shoal, also mount /var/run/docker.sock:/docker.sock, and make the service use /docker.sock"
         )
 
 

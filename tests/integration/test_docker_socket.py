@@ -78,12 +78,17 @@ def test_containers_reach_shoal_after_a_restart_a_crash_and_a_reboot(host: Host)
 
 
 def test_docker_that_is_installed_later_keeps_the_path(host: Host) -> None:
-    project = {"services": {"proxy": {"image": "busybox", "command": "sleep 9999", "volumes": [SOCKET_MOUNT]}}}
+    volumes = [SOCKET_MOUNT, "/var/run:/host:ro"]
+    project = {"services": {"proxy": {"image": "busybox", "command": "sleep 9999", "volumes": volumes}}}
     project["services"]["proxy"] |= {"pull_policy": "never", "init": True}
     host.shoal("up", "--wait", "-p", "edge", "-f", "-", stdin=json.dumps(project))
 
     host.run("sh", "-ec", START_DOCKERD)
     until(lambda: engine_at(host, "/run/docker.sock") == "Docker", "dockerd has taken the path over", timeout=120)
+    (proxy,) = service_containers(host, "edge_proxy")
+    assert engine_in(host, proxy, "/host/docker.sock") == "Docker"
+    assert engine_in(host, proxy) == "Shoal"
+
     host.stop()
     assert engine_at(host, "/run/docker.sock") == "Docker"
     host.start()

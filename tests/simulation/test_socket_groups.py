@@ -221,6 +221,27 @@ def test_up_notes_once_that_the_socket_misses_other_nodes(node_count: int, chang
     assert sum(OTHER_NODES_NOTE in text for text in notes) == count
 
 
+@pytest.mark.parametrize(
+    ("directory", "socket_target", "is_noted"),
+    [
+        ("/var/run", "", True),
+        ("/run/", "", True),
+        ("/var/run", "/var/run/docker.sock", True),
+        ("/var/run", "/run/docker.sock", True),
+        ("/var/run", "/docker.sock", False),
+        ("/run/dbus", "", False),
+    ],
+)
+def test_up_notes_that_the_sockets_directory_can_lead_to_docker(
+    cluster: Simulation, directory: str, socket_target: str, is_noted: bool
+) -> None:
+    mounts = [Mount(type="bind", source=directory, target=directory, read_only=True)]
+    if socket_target:
+        mounts.append(replace(SOCKET, target=socket_target))
+    notes = spec_warnings(cluster.view, service("cadvisor", *mounts))
+    assert any("leads to Docker" in text for text in notes) == is_noted
+
+
 def test_constraint_of_one_service_selects_the_node(cluster: Simulation) -> None:
     assert deploy_stack(cluster, service("api", constraints=["node.id==node2"])) == "node2"
 
