@@ -161,7 +161,7 @@ class TrackedTask:
 
     @property
     def follows_namespace_owner(self) -> bool:
-        """Return whether the task waits for the owner of a shared namespace, and is ends with it.
+        """Return whether the task waits for the owner of a shared namespace, and ends with it.
 
         On a development node, a job fails or continues instead.
         """
