@@ -77,13 +77,14 @@ def test_script_and_yes_only_get_a_warning(laptop: Checkout, monkeypatch: pytest
     assert WARNING in laptop.shoal("up -d --yes")
 
 
-def test_single_addresses_other_ports_and_local_deploys_are_not_reported(
-    laptop: Checkout, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_single_addresses_and_other_ports_are_not_reported(laptop: Checkout) -> None:
     publish(laptop, "'127.0.0.1:5432:5432', '3306:80'")
     assert "publishes" not in laptop.shoal("up -d")
     assert [*find_published_databases(laptop.cluster.world.view)] == []
 
+
+def test_deploy_on_the_server_warns_without_asking(laptop: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(DaemonClient, "is_remote", False)
+    answer_on_terminal(monkeypatch, "n")
     publish(laptop, "'5433:5432'")
-    assert WARNING not in laptop.shoal("up -d")
+    assert WARNING in laptop.shoal("up -d")
