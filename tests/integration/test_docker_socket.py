@@ -2,11 +2,13 @@
 
 import json
 import os
+import subprocess
 from collections.abc import Iterator
 
 import pytest
 
 from examples.lab.host import Host
+from tests.harness.daemon import REPO
 from tests.harness.docker_engine import PROGRAMS
 from tests.harness.images import busybox_archive
 from tests.harness.lab import call_host_api, lab, service_containers
@@ -77,7 +79,12 @@ def test_containers_reach_shoal_after_a_restart_a_crash_and_a_reboot(host: Host)
         wait_until_all_reach_shoal(host)
 
 
-def test_docker_that_is_installed_later_keeps_the_path(host: Host) -> None:
+@pytest.fixture
+def docker_programs() -> None:
+    subprocess.run([REPO / "packaging/peer"], check=True)
+
+
+def test_docker_that_is_installed_later_keeps_the_path(docker_programs: None, host: Host) -> None:
     volumes = [SOCKET_MOUNT, "/var/run:/host:ro"]
     project = {"services": {"proxy": {"image": "busybox", "command": "sleep 9999", "volumes": volumes}}}
     project["services"]["proxy"] |= {"pull_policy": "never", "init": True}
