@@ -209,7 +209,7 @@ def _backup() -> Schema:
         "to": ("The name of a backup target (shoal volume target add).", _TEXT),
         "every": ("The interval between backups. The default is 24h.", _DURATION),
         "keep": (
-            "The retention policy, such as {daily: 7, weekly: 4}.",
+            "The retention policy, such as {last: 8, daily: 7, weekly: 4}.",
             _map(backups.RETENTION_PERIODS, periods) | without_extensions,
         ),
     }
@@ -227,7 +227,7 @@ def _volume_details() -> dict[str, tuple[str, Schema]]:
         "pause": ("Whether writing containers are frozen briefly to get a consistent copy. On by default.", _BOOLEAN),
         "pre_copy": ("A command that runs in each writing container before a copy or backup.", _STRINGS),
         "post_copy": ("A command that runs in each writing container after a copy or backup.", _STRINGS),
-        "backup": ("Scheduled backups: a map, or a string such as 'offsite every=6h daily=7'.", _backup()),
+        "backup": ("Scheduled backups: a map, or a string such as 'offsite every=6h last=8 daily=7'.", _backup()),
         "empty": ("Let tasks start with an empty volume on another node, as for a cache.", _choice([EMPTY_ALLOWED])),
     }
 

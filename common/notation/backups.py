@@ -1,6 +1,6 @@
-"""Parses a volume's backup schedule and retention, such as `offsite every=6h daily=7 weekly=4` in the `shoal.backup` label.
+"""Parses a volume's backup schedule and retention, such as `offsite every=6h last=8 daily=7 weekly=4` in the `shoal.backup` label.
 
-Compose files can also use a map: {to: offsite, every: 6h, keep: {daily: 7, weekly: 4}}.
+Compose files can also use a map: {to: offsite, every: 6h, keep: {last: 8, daily: 7, weekly: 4}}.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ RETENTION_PERIODS = ("last", "hourly", "daily", "weekly", "monthly", "yearly")
 _MINUTE = 60 * 10**9  # nanoseconds
 _DAY = 24 * 60 * _MINUTE
 MAX_RETAINED = 10_000
-_SYNTAX_HINT = "expected a target and options, such as `offsite every=6h daily=7 weekly=4`"
+_SYNTAX_HINT = "expected a target and options, such as `offsite every=6h last=8 daily=7 weekly=4`"
 
 
 def format_backup_label(value: Mapping[str, Any] | str | bool) -> str:
@@ -40,7 +40,9 @@ def format_backup_label(value: Mapping[str, Any] | str | bool) -> str:
         if unknown := [*(value.keys() - {*BACKUP_KEYS})]:
             raise ValueError(f"unknown backup option {unknown[0]!r}: supported options are to, every and keep")
         if not isinstance(keep, dict):
-            raise ValueError(f"invalid value {keep!r} for keep: expected a mapping such as {{daily: 7, weekly: 4}}")
+            raise ValueError(
+                f"invalid value {keep!r} for keep: expected a mapping such as {{last: 8, daily: 7, weekly: 4}}"
+            )
         settings = ({"every": value["every"]} if value.get("every") else {}) | keep
         text = " ".join([str(value.get("to") or ""), *(f"{name}={setting}" for name, setting in settings.items())])
     parse_backup_schedule(text)

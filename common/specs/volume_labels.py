@@ -1,7 +1,7 @@
 """Parses a volume's replication and backup settings from the labels of its mounts, which Docker's clients can set too.
 
     shoal.copies=2   shoal.failover_after=60s   shoal.pause=off   shoal.pre_copy=COMMAND   shoal.post_copy=COMMAND
-    shoal.every=5s   shoal.reprovision=on   shoal.backup="offsite every=6h daily=7"   (common/notation/backups.py)
+    shoal.every=5s   shoal.reprovision=on   shoal.backup="offsite every=6h last=8 daily=7"   (common/notation/backups.py)
 
 The keys under a compose volume's `x-shoal` have the same names, except that `reprovision` is written as `empty: allowed` together
 with `failover_after`. Specs hold the labels under their old names (common/notation/renamed.py). These labels are not applied to the

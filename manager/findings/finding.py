@@ -31,7 +31,7 @@ class Category(Enum):
     PROGRESS = auto()  # part of every deploy, so it causes no notification
     PROBE = auto()  # everywhere, but `status` has the notifier's last poll, whereas `doctor` queries the nodes
     OUTAGE = auto()  # everywhere but in notifications, which need a working store
-    ADVICE = auto()  # nothing has failed, so only `doctor` reports it
+    ADVICE = auto()  # nothing has failed, so `doctor` reports it, and `status` at most as a notice
 
 
 class SubjectType(StrEnum):
@@ -114,6 +114,8 @@ class Kind(Enum):
     SOLE_MANAGER = KindSpec(SubjectType.NODE, "", "volumes", category=Category.ADVICE)
     STRANDED_VOLUME = KindSpec(SubjectType.SERVICE, "", "volumes", category=Category.ADVICE)
     UNCOPIED_VOLUME = KindSpec(SubjectType.VOLUME, "", "volumes", category=Category.ADVICE)
+    VOLUME_RETENTION = KindSpec(SubjectType.VOLUME, "retention", "backups", category=Category.ADVICE)
+    CLUSTER_RETENTION = KindSpec(SubjectType.CLUSTER, "retention", "backups", category=Category.ADVICE)
     PUBLISHED_DATABASE = KindSpec(SubjectType.SERVICE, "", "ports", category=Category.ADVICE)
 
 

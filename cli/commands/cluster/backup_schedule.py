@@ -47,7 +47,7 @@ _COLUMNS: Columns = {
     usage="TARGET",
     examples=[
         "shoal cluster backup-schedule set offsite",
-        "shoal cluster backup-schedule set offsite --every 1h --keep hourly=24,daily=7 --passphrase-file passphrase",
+        "shoal cluster backup-schedule set offsite --every 1h --keep last=48,daily=7 --passphrase-file passphrase",
     ],
 )
 @click.option(

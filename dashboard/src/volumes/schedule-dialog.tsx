@@ -21,7 +21,7 @@ export const canScheduleBackups = (volume: Volume): volume is SchedulableVolume 
   !volume.Target && !!volume.BackupEntry && canManage(volume.BackupEntry.Stack);
 
 function ScheduleLines({ entry, target }: { entry: ComposeEntry; target: string }) {
-  const lines = ["backup:", `  to: ${yamlString(target)}`, "  every: 6h", "  keep: {daily: 7, weekly: 4}"];
+  const lines = ["backup:", `  to: ${yamlString(target)}`, "  every: 6h", "  keep: {last: 8, daily: 7, weekly: 4}"];
   return (
     <>
       <LinesToAdd text={nestLines(entry.Keys, lines)} />
