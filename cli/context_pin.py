@@ -18,7 +18,8 @@ class PinnedContext:
     """Represents one of Shoal's own contexts. It has no `cluster_id` until it has reached a manager.
 
     `verified` has the addresses at which this user has reached nodes, and `derived` likely addresses of the other nodes, by node ID.
-    `home` is the address of a context that the user created for one node.
+    `home` is the address of a context that the user created for one node. `is_development` is what the manager last reported,
+    or None if no manager has.
     """
 
     def __init__(self, context: dict[str, Any]) -> None:
@@ -31,6 +32,7 @@ class PinnedContext:
         self.verified: dict[str, str] = dict(stored.get("Verified", {}))
         self.derived: dict[str, str] = dict(stored.get("Derived", {}))
         self.home: str = stored.get("Home", "")
+        self.is_development: bool | None = stored.get("Development")
 
         description = (context.get("Metadata") or {}).get("Description") or ""
         if not stored and len(self.addresses) == 1 and not _GENERATED_DESCRIPTION.fullmatch(description):
@@ -86,6 +88,7 @@ class PinnedContext:
                 "Verified": self.verified,
                 "Derived": self.derived,
                 "Home": self.home,
+                "Development": self.is_development,
             }
         if context != self._context:
             with suppress(CliError):  # the configuration directory may be read-only

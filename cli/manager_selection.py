@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from cli.api.address import Endpoint
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, ConnectError
+from cli.api.node_info import is_development_node
 from cli.context_pin import PinnedContext
 from cli.escape import escape_controls_keep_newlines
 from cli.node_addresses import derive_node_addresses
@@ -40,6 +41,7 @@ class _Probe(NamedTuple):
     swarm: dict[str, Any]  # from GET /info
     rank: _Rank
     problem: str
+    is_development: bool = False
 
 
 def select_manager(
@@ -103,7 +105,8 @@ def _probe_daemon(context: PinnedContext, address: str, endpoint: Endpoint, time
 
     swarm = (info or {}).get("Swarm") or {}
     rank, problem = _rank_daemon(context, swarm)
-    return _Probe(address, endpoint, swarm, rank, problem and f"{endpoint.url} {problem}")
+    description = problem and f"{endpoint.url} {problem}"
+    return _Probe(address, endpoint, swarm, rank, description, is_development_node(info or {}))
 
 
 def _rank_daemon(context: PinnedContext, swarm: dict[str, Any]) -> tuple[_Rank, str]:
@@ -150,6 +153,7 @@ def _check_single_cluster(context: PinnedContext, probes: Sequence[_Probe]) -> N
 
 def _learn_cluster(context: PinnedContext, selected: _Probe, probes: Sequence[_Probe], *, refresh: bool) -> None:
     context.cluster_id = identify_cluster(selected.swarm)
+    context.is_development = selected.is_development
     for probe in (*probes, selected):
         if probe.rank <= _Rank.WORKER and probe.swarm.get("NodeID"):
             context.record_address(probe.swarm["NodeID"], probe.address)

@@ -24,9 +24,12 @@ def check_context_is_free(name: str, urls: Collection[str]) -> None:
         raise CliError(f'context "{name}" already exists for other hosts: choose another name with --name')
 
 
-def save_and_use_context(name: str, urls: Sequence[str], description: str = "Created by shoal cluster create") -> None:
+def save_cluster_context(name: str, urls: Sequence[str], description: str = "Created by shoal cluster create") -> None:
     contexts.save_context(contexts.new_context(name, [*urls], description))
     refresh_context(name)
+
+
+def use_context(name: str) -> None:
     contexts.set_current_context(name)
     for variable in ("SHOAL_HOST", "DOCKER_HOST", "SHOAL_CONTEXT", "DOCKER_CONTEXT"):
         if os.environ.get(variable, name) not in ("", name):

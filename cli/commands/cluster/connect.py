@@ -14,6 +14,7 @@ from cli.flags.command import ShoalCommand
 from cli.manager_selection import identify_cluster
 from cli.names.arguments import complete_argument
 from cli.provision import saved_context
+from cli.provision.context_switch import describe_kept_context, should_switch_context
 from cli.provision.facts import parse_daemon_info
 from cli.provision.plan import CLUSTER_NAME_LABEL
 
@@ -22,7 +23,10 @@ from cli.provision.plan import CLUSTER_NAME_LABEL
 @click.option("--name", default="", help="Name of the context to save (default: the cluster's name)")
 @click.argument("host", metavar="[USER@]HOST[:PORT]", shell_complete=complete_argument)
 def connect(name: str, host: str) -> None:
-    """Log in to any manager, as root or as a user in the group shoal. The context gets all managers and becomes the current one."""
+    """Log in to any manager, as root or as a user in the group shoal. The context gets all managers and becomes the current one.
+
+    On a terminal, the command asks before it switches away from a development node.
+    """
     url = parse_ssh_destination(host).url
     info = DaemonClient(parse_daemon_address(url)).get("/info")
     daemon = parse_daemon_info(info)
@@ -37,6 +41,11 @@ def connect(name: str, host: str) -> None:
     elif existing.cluster_id != cluster_id:
         raise CliError(f'context "{name}" already exists for another cluster: choose another name with --name')
 
-    saved_context.save_and_use_context(name, [url], "Created by shoal cluster connect")
+    saved_context.save_cluster_context(name, [url], "Created by shoal cluster connect")
     managers = ", ".join(contexts.context_addresses(contexts.load_context(name)))
-    print(f'"{name}" is now the current context. Managers: {managers}')
+    if should_switch_context(name):
+        saved_context.use_context(name)
+        print(f'"{name}" is now the current context. Managers: {managers}')
+    else:
+        print(f'Saved context "{name}". Managers: {managers}')
+        print(describe_kept_context(name))

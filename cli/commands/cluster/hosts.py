@@ -21,6 +21,7 @@ from cli.provision import saved_context
 from cli.provision.addresses import parse_address_selectors
 from cli.provision.bundle import ReleaseBundle, build_bundle
 from cli.provision.checks import PYTHON_ARCHIVE, needs_python_archive
+from cli.provision.context_switch import describe_kept_context, should_switch_context
 from cli.provision.development import refuse_development_hosts, with_development_choice
 from cli.provision.facts import parse_daemon_info
 from cli.provision.findings import NOTHING_CHANGED, WARNING, raise_errors
@@ -122,7 +123,9 @@ def create(
 ) -> None:
     """Log in as root, or as a user who can use sudo without a password. All hosts are checked before any is changed.
 
-    The hosts get this client's version of Shoal. The new context becomes the current one. If the command is interrupted, run it again.
+    The hosts get this client's version of Shoal. If the command is interrupted, run it again.
+
+    The new context becomes the current one. On a terminal, the command asks before it switches away from a development node.
     """
     if dev and len(hosts) > 1:
         raise click.UsageError("--dev takes one host, because a development node cannot be part of a larger cluster")
@@ -146,13 +149,17 @@ def create(
     if repair_nodes(inspection, bundle, RepairRequest(bundle.name, allow_downgrade), None, dry_run=dry_run, yes=yes):
         inspection = _inspect(request)
     survey = _prepare(request, inspection, dry_run=dry_run, yes=yes)
+    should_switch = should_switch_context(name, yes=yes)
+
     manager = survey.hosts[survey.plans[0].facts.name].daemon
     with HostProgress(survey.hosts) as progress:
         formation = ClusterFormation(survey, bundle, manager, progress)
         formation.form(name)
         nodes = sorted(list_nodes(manager), key=lambda node: node.ssh_address != survey.plans[0].facts.name)
         urls = [f"ssh://{node.ssh_address}" for node in nodes if node.role == "manager" and node.ssh_address]
-        saved_context.save_and_use_context(name, urls)
+        saved_context.save_cluster_context(name, urls)
+        if should_switch:
+            saved_context.use_context(name)
         findings = formation.verify_network()
     findings += find_missing_pools(survey.hosts, survey.plans, survey.volume_pool)
     findings += formation.find_unavailable_features()
@@ -160,7 +167,12 @@ def create(
     raise_errors(
         findings, f'The cluster exists as context "{name}", but its overlay network does not work. {RESUME_HINT}'
     )
-    print(f'\nThe cluster is ready, and "{name}" is now the current context. Deploy a compose file with `shoal up`.')
+    if should_switch:
+        print(
+            f'\nThe cluster is ready, and "{name}" is now the current context. Deploy a compose file with `shoal up`.'
+        )
+    else:
+        print(f"\nThe cluster is ready. {describe_kept_context(name)}")
 
 
 @click.command(cls=ShoalCommand, usage=HOSTS_USAGE, examples=["shoal cluster add root@203.0.113.4"])

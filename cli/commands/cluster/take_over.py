@@ -87,7 +87,8 @@ def take_over(name: str, encryption: str | None, dry_run: bool, yes: bool, survi
     with HostProgress([host.name]) as progress:
         progress.run_on_each({host.name: takeover}, _apply)
         progress.report(host.name, "ready (manager)", "green")
-    saved_context.save_and_use_context(name, [host.destination.url])
+    saved_context.save_cluster_context(name, [host.destination.url])
+    saved_context.use_context(name)
     print(f'\nThe cluster is ready, and "{name}" is the current context. Run `shoal up` for each project.')
 
 
