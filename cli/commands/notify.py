@@ -19,6 +19,7 @@ from cli.show.listing import ColumnsOf, print_list
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
+from cli.stack.confirm.announce import announce_remote_target
 from common.notation.renamed import NOTIFICATION_TOPICS
 
 if TYPE_CHECKING:
@@ -148,6 +149,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 @names_argument("NAME")
 @click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Receiver", *names)
     for_each_name(names, lambda receiver: session.client.delete(object_path(_RECEIVERS_PATH, receiver)))
 
 

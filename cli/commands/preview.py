@@ -18,6 +18,7 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
 from cli.show.units import format_timestamp_age, humanize_duration
+from cli.stack.confirm.announce import announce_remote_target
 from common.model.base import swarm_name
 from common.notation.times import timestamp_seconds
 from common.previews import PREVIEW_GROUPS_PATH, PREVIEWS_PATH, parse_preview_name
@@ -129,6 +130,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 @click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Deletes a preview's services, volumes, variables, routes and images. A group must have no previews or users."""
+    announce_remote_target(session, "Preview", *names)
     groups = {group["Name"] for group in _list_groups(session)}
 
     def remove(name: str) -> None:

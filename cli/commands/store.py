@@ -19,6 +19,7 @@ from cli.show.files import read_input_bytes
 from cli.show.listing import Columns, format_labels, print_list, raw_fields
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
+from cli.stack.confirm.announce import announce_remote_target
 
 COLUMNS: Columns = {
     "ID": ("ID", lambda s: s["ID"]),
@@ -137,6 +138,7 @@ def _list_objects(
 @names_argument("SECRET")
 @click.pass_obj
 def secret_rm(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Secret", *names)
     for_each_name(names, lambda n: session.client.delete(object_path("secrets", n)))
 
 
@@ -144,4 +146,5 @@ def secret_rm(session: CliSession, names: tuple[str, ...]) -> None:
 @names_argument("CONFIG")
 @click.pass_obj
 def config_rm(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Config", *names)
     for_each_name(names, lambda n: session.client.delete(object_path("configs", n)))

@@ -23,6 +23,7 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
+from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
     from common.responses.nodes import AddressJson
@@ -87,6 +88,7 @@ def create(
 @click.pass_obj
 def renew(session: CliSession, /, name: str, **credential: Any) -> None:
     """Issues a new certificate, or a new token with --token. The previous one is revoked."""
+    announce_remote_target(session, "User", name)
     _issue_credential(session.client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
 
 
@@ -169,6 +171,7 @@ def _write_context_file(path: str, data: bytes) -> None:
 @click.pass_obj
 def update(session: CliSession, name: str, role: str, stacks: tuple[str, ...], web: tuple[str, ...]) -> None:
     """The given stacks and hostnames replace the previous ones. The user's open connections are closed."""
+    announce_remote_target(session, "User", name)
     fields: dict[str, Any] = {"Role": role, "Stacks": [*stacks], "Web": [*web]}
     request = {field: value for field, value in fields.items() if value}
     if not request:
@@ -223,6 +226,7 @@ def tokens(
         issued: IssuedTokenJson = session.client.post(path, request)
         print(issued["Token"])
     elif revoked:
+        announce_remote_target(session, "User", name)
         for_each_name(revoked, lambda id: session.client.delete(f"{path}/{percent_encode(id)}"))
     else:
         visible = ["ID", "Name", "Kind", "Until", "UsedAt"]
@@ -278,4 +282,5 @@ def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
 @click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Takes effect on all managers within a second and closes the users' open connections."""
+    announce_remote_target(session, "User", *names)
     for_each_name(names, lambda user: session.client.delete(object_path(_USERS_PATH, user)))

@@ -18,6 +18,7 @@ from cli.flags.types import UINT
 from cli.node_addresses import derive_api_url
 from cli.provision.progress import HostProgress, Report, wait_until
 from cli.session import CliSession
+from cli.stack.confirm.announce import announce_remote_target
 from common.protocol.node_access import API_HOST_LABEL, DEFAULT_API_PORT, choose_api_port, with_api_port
 
 if TYPE_CHECKING:
@@ -57,6 +58,7 @@ def enable(session: CliSession, port: int | None) -> None:
 @click.pass_obj
 def disable(session: CliSession) -> None:
     """Managers stop accepting connections, unless their own settings have a tcp:// host. Users are kept."""
+    announce_remote_target(session, "API")
     address: AddressJson = session.client.get("/shoal/v1/address")
     is_configured = address.get("IsConfigured", bool(address["Host"]))
     if session.endpoint.tls and not is_configured:

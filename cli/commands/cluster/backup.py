@@ -15,6 +15,7 @@ from cli.flags.command import ShoalCommand
 from cli.membership_target import follow_restored_cluster, select_own_node
 from cli.session import CliSession
 from cli.show.files import open_input, read_input_bytes
+from cli.stack.confirm.announce import announce_remote_target
 from common.errors import ShoalError
 from common.fs.durable import write_file_atomically
 from common.fs.textfiles import decode_text
@@ -102,6 +103,7 @@ def restore(
     """
     header, data = read_backup(file, passphrase_file)
     select_own_node(session, allow_standalone=True)
+    announce_remote_target(session, "Cluster")
     query = {"listen": listen_addr, "advertise": advertise_addr, "dataPath": data_path_addr}
     with session.client.stream(
         "POST", RESTORE_PATH, query=query, body=data, content_type="application/octet-stream"

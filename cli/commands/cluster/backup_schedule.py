@@ -18,6 +18,7 @@ from cli.names.arguments import name_argument
 from cli.session import CliSession
 from cli.show.listing import Columns, print_list
 from cli.show.units import format_timestamp_age
+from cli.stack.confirm.announce import announce_remote_target
 from common.notation.backups import DEFAULT_BACKUP_INTERVAL, format_retention, parse_schedule_options
 from common.notation.units import duration_text
 from common.protocol.cluster_recovery import BACKUP_SCHEDULE_PATH, BackupScheduleResponse, SetBackupScheduleRequest
@@ -108,6 +109,7 @@ def run(session: CliSession, detach: bool) -> None:
 @click.command(cls=ShoalCommand)
 @click.pass_obj
 def rm(session: CliSession) -> None:
+    announce_remote_target(session, "Schedule")
     session.client.delete(BACKUP_SCHEDULE_PATH)
 
 

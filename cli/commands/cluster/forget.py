@@ -11,6 +11,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
     from common.responses.cluster import DowngradeJson
@@ -27,6 +28,7 @@ def forget(session: CliSession, force: bool) -> None:
 
     This command removes the objects that the cluster can run without and lists the rest. Services, tasks and volumes are not affected.
     """
+    announce_remote_target(session, "Cluster")
     confirm(force, _WARNING)
     response: DowngradeJson = session.client.post(FORGET_PATH)
     print(f"Removed: {escape_control_chars(response['Forgotten'] or 'nothing')}.")

@@ -22,6 +22,7 @@ from cli.session import CliSession
 from cli.show.progress import print_progress_messages
 from cli.show.prompt import confirm, is_interactive
 from cli.show.table import print_wrapped_table
+from cli.stack.confirm.announce import announce_remote_target
 from common.notation.pairs import collect_credentials
 from common.protocol.cluster_recovery import RECOVER_PATH, PlannedVolume, RecoverRequest, RecoverySummary
 from common.text.sizes import format_size
@@ -100,6 +101,7 @@ def recover(
         **fields,
     )
     select_own_node(session, allow_standalone=not request.rehearse)
+    announce_remote_target(session, "Cluster")
     should_prompt = is_interactive() and not (force or request.dry_run)
     # An older daemon ignores these flags, which must be detected before it changes anything.
     needs_plan = should_prompt or (_uses_backup_ids(request) and not request.dry_run)

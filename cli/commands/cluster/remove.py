@@ -48,6 +48,7 @@ from cli.provision.survey import HostInspection, inspect_hosts
 from cli.provision.uninstall import Uninstaller, check_uninstall
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 from common.volume_pool import describe_unmounted_pool
 
 _FORCE_HINT = (
@@ -112,6 +113,8 @@ def remove(
         raise_errors(inspection.errors, f"{NOTHING_CHANGED} {hint}")
 
     nodes = _list_nodes(session, inspection, uninstall)
+    if nodes:
+        announce_remote_target(session, "Node", *hosts)
     logins = saved_context.find_logins(session) if nodes else {}
     removals = plan_removals([*map(str, destinations)], inspection.facts, nodes, logins)
     findings = [*_check_hosts(session, destinations, inspection, removals, force)]

@@ -8,6 +8,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 
@@ -16,6 +17,7 @@ from common.text.sizes import format_size
 @force_option
 @click.pass_obj
 def prune(session: CliSession, filters: dict[str, list[str]], force: bool) -> None:
+    announce_remote_target(session, "Stopped containers")
     confirm(force, "This will remove all stopped containers.")
     report = session.client.post("/containers/prune", filters=filters)
     if report.get("ContainersDeleted"):

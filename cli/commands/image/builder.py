@@ -11,6 +11,7 @@ from cli.flags.shared import filter_option, force_option
 from cli.flags.types import BYTES
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 
@@ -23,6 +24,7 @@ from common.text.sizes import format_size
 def prune(
     session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool, keep_storage: int | None
 ) -> None:
+    announce_remote_target(session, "Build cache")
     what = "all build cache" if everything else "all dangling build cache"
     confirm(force, f"This will remove {what}.")
     query: dict[str, Any] = {"all": everything or None, "filters": filters or None, "keep-storage": keep_storage}

@@ -13,6 +13,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 _UNKNOWN_REASON = "the cluster may need"
@@ -37,6 +38,7 @@ _KEPT_REASONS = {
 @force_option
 @click.pass_obj
 def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
+    announce_remote_target(session, "Unused images")
     what = "images without at least one container associated to them" if everything else "dangling images"
     confirm(force, f"This will remove all {what}.")
     report = session.client.post("/images/prune", filters={**filters, "dangling": ["false" if everything else "true"]})

@@ -11,6 +11,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="IMAGE [IMAGE...]", examples=["shoal rmi web:old"])
@@ -34,6 +35,7 @@ def rm(session: CliSession, force: bool, no_prune: bool, names: tuple[str, ...])
         else:
             print_removed_images(removed)
 
+    announce_remote_target(session, "Image", *names)
     for_each_name(names, remove, None)
 
 

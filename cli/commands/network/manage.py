@@ -20,6 +20,7 @@ from cli.show.listing import Columns, format_labels, print_list
 from cli.show.objects import print_objects, remove_each
 from cli.show.prompt import confirm
 from cli.show.units import short_id
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, examples=["shoal network ls -f driver=bridge"])
@@ -69,6 +70,7 @@ def inspect(session: CliSession, form: str, verbose: bool, names: tuple[str, ...
 @names_argument("NETWORK")
 @click.pass_obj
 def rm(session: CliSession, force: bool, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Network", *names)
     remove_each(names, lambda n: session.client.delete(object_path("networks", n)), force)
 
 
@@ -77,6 +79,7 @@ def rm(session: CliSession, force: bool, names: tuple[str, ...]) -> None:
 @force_option
 @click.pass_obj
 def prune(session: CliSession, filters: dict[str, list[str]], force: bool) -> None:
+    announce_remote_target(session, "Unused networks")
     confirm(force, "This will remove all custom networks not used by at least one container.")
     report = session.client.post("/networks/prune", filters=filters)
     if report.get("NetworksDeleted"):

@@ -13,6 +13,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
 from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list
+from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
     from common.responses.cluster import BalanceJson, TaskMoveJson
@@ -37,6 +38,7 @@ def rebalance(session: CliSession, dry_run: bool, detach: bool, form: str) -> No
 
     Tasks with node-local data or host ports are not moved.
     """
+    announce_remote_target(session, "Tasks")
     client = session.client
     balance: BalanceJson = client.get(BALANCE_PATH, plan=True)
     moves = balance.get("Moves", [])

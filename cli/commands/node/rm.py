@@ -12,6 +12,7 @@ from cli.flags.command import ShoalCommand
 from cli.names.arguments import names_argument
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.confirm.announce import announce_remote_target
 
 
 @click.command(cls=ShoalCommand, usage="NODE [NODE...]")
@@ -28,4 +29,5 @@ def rm(session: CliSession, force: bool, yes: bool, names: tuple[str, ...]) -> N
         remove = partial(session.client.delete, object_path("nodes", name), force=force)
         run_with_data_loss_check(session.client, "/shoal/v1/cluster" + object_path("node-data", name), remove, yes=yes)
 
+    announce_remote_target(session, "Node", *names)
     for_each_name(names, remove_node)

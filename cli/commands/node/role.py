@@ -17,6 +17,7 @@ from cli.names.arguments import name_argument, names_argument
 from cli.provision.saved_context import refresh_context
 from cli.session import CliSession
 from cli.show.objects import for_each_name
+from cli.stack.confirm.announce import announce_remote_target
 
 Spec = dict[str, Any]
 
@@ -54,6 +55,7 @@ def update(
         spec["Availability"] = availability or spec["Availability"]
         spec["Role"] = role or spec["Role"]
 
+    announce_remote_target(session, "Node", name)
     _update_node_spec(session.client, name, apply_options)
     print(name)
 
@@ -77,6 +79,7 @@ def promote(session: CliSession, names: tuple[str, ...]) -> None:
 @names_argument("NODE")
 @click.pass_obj
 def demote(session: CliSession, names: tuple[str, ...]) -> None:
+    announce_remote_target(session, "Node", *names)
     for_each_name(names, lambda n: _set_role(session.client, n, "worker"), None)
 
 

@@ -18,6 +18,7 @@ from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
 from cli.show.retry_status import format_retry_status
 from cli.show.units import format_timestamp_age
+from cli.stack.confirm.announce import announce_remote_target
 from common.notation.pairs import collect_credentials
 from common.text.image_reference import registry_domain
 
@@ -116,4 +117,5 @@ def accounts(session: CliSession, form: str, quiet: bool) -> None:
 @click.pass_obj
 def logout(session: CliSession, names: tuple[str, ...]) -> None:
     """Nodes discard the credentials immediately. Running tasks are not affected."""
+    announce_remote_target(session, "Registry", *names)
     for_each_name(names, lambda server: session.client.delete(object_path(_CREDENTIALS_PATH, registry_domain(server))))

@@ -14,6 +14,7 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name
 from cli.show.units import format_timestamp_age, short_id
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
@@ -85,6 +86,7 @@ def tags(session: CliSession, repository: str, form: str, no_trunc: bool, quiet:
 @click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Removes a tag, or a manifest and all of its tags. Unreferenced blobs are removed later, or when you run `shoal registry gc`."""
+    announce_remote_target(session, "Image", *names)
     for_each_name(names, lambda text: _remove_reference(session, text))
 
 

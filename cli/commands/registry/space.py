@@ -13,6 +13,7 @@ from cli.flags.types import DURATION
 from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ def format_registry_usage(usage: RegistryUsageJson) -> list[str]:
 @click.pass_obj
 def gc(session: CliSession, untagged: bool, grace: int, force: bool) -> None:
     """Without --grace, a push in progress may lose blobs and have to be repeated."""
+    announce_remote_target(session, "Registry")
     what = "unreferenced blobs" + (" and manifests that no tag, index or service uses" if untagged else "")
     confirm(force, f"This will remove all {what} from the cluster's registry.")
     report: GarbageCollectionJson = session.client.post(

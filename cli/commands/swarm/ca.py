@@ -19,6 +19,7 @@ from cli.flags.shared import no_progress_option
 from cli.flags.types import DURATION, OptionValueType
 from cli.session import CliSession
 from cli.show.status_area import TerminalStatusArea
+from cli.stack.confirm.announce import announce_remote_target
 
 POLL_INTERVAL = 0.2  # seconds
 Json = dict[str, Any]
@@ -53,6 +54,7 @@ def ca(session: CliSession, /, detach: bool, quiet: bool, rotate: bool, **_: obj
             raise click.UsageError("--ca-cert, --ca-key, --cert-expiry and --external-ca require --rotate")
         print(_fetch_trust_root(session), end="")
         return
+    announce_remote_target(session, "Root CA")
     config = changes.setdefault("CAConfig", {})
     if "SigningCAKey" in config and "SigningCACert" not in config:
         raise click.UsageError("--ca-key requires --ca-cert")

@@ -15,6 +15,7 @@ from cli.flags.command import ShoalCommand
 from cli.membership_target import select_own_node
 from cli.session import CliSession
 from cli.show.files import read_stdin_text
+from cli.stack.confirm.announce import announce_remote_target
 from common.development import describe_cluster_refusal
 
 POLL_INTERVAL = 0.2  # seconds
@@ -38,6 +39,7 @@ def join_token(session: CliSession, quiet: bool, rotate: bool, role: str) -> Non
     if is_development_node(session.client.get("/info")):
         raise CliError(describe_cluster_refusal("this node"))
     if rotate:
+        announce_remote_target(session, "Join token", role)
         name = "rotateWorkerToken" if role == "worker" else "rotateManagerToken"
         update_swarm(session, {}, **{name: True})
         if not quiet:
@@ -58,6 +60,7 @@ def join_token(session: CliSession, quiet: bool, rotate: bool, role: str) -> Non
 @click.pass_obj
 def unlock_key(session: CliSession, quiet: bool, rotate: bool) -> None:
     if rotate:
+        announce_remote_target(session, "Unlock key")
         update_swarm(session, {}, rotateManagerUnlockKey=True)
     key = session.client.get("/swarm/unlockkey")["UnlockKey"]
     if not key:

@@ -29,6 +29,7 @@ from cli.flags.field import (
 from cli.flags.types import DURATION, UINT, OptionValueType, RenamedChoice
 from cli.membership_target import changing_cluster
 from cli.session import CliSession
+from cli.stack.confirm.announce import announce_remote_target
 from common.fs.textfiles import read_text
 from common.notation.fields import parse_csv_options
 from common.notation.renamed import VOLUME_POLICIES
@@ -169,6 +170,8 @@ def init(session: CliSession, /, encryption: str | None, **_: object) -> None:
     if encryption:
         request["DataPathEncryption"] = encryption == "on"
     with changing_cluster(session):
+        if request.get("ForceNewCluster"):
+            announce_remote_target(session, "Cluster")
         node_id = session.client.post("/swarm/init", request)
     print(f"Swarm initialized: current node ({node_id}) is now a manager.\n")
     swarm = session.client.get("/swarm")
@@ -210,6 +213,7 @@ def join(session: CliSession, /, remote: str, **_: object) -> None:
 def leave(session: CliSession, force: bool, yes: bool) -> None:
     """Names the volumes whose data only this node has. On a terminal, asks for confirmation if there are any."""
     with changing_cluster(session):
+        announce_remote_target(session, "Node")
         client = session.client
         run_with_data_loss_check(
             client, "/shoal/v1/node-data", lambda: client.post("/swarm/leave", force=force), yes=yes

@@ -15,6 +15,7 @@ from cli.flags.command import ShoalCommand
 from cli.flags.shared import filter_option, force_option
 from cli.session import CliSession
 from cli.show.prompt import confirm
+from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ _COLLECT_PATH = "/shoal/v1/registry/collect"
 def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool, volumes: bool) -> None:
     if volumes and "until" in filters:
         raise CliError('the "until" filter is not supported with "--volumes"')
+    announce_remote_target(session, "Unused data")
     confirm(force, _confirmation_text(everything, volumes))
     reclaimed = 0
     for title, path, query in _prune_requests(everything, volumes, filters):

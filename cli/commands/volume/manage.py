@@ -220,6 +220,7 @@ def rm(session: CliSession, force: bool, cluster: bool, names: tuple[str, ...]) 
 @force_option
 @click.pass_obj
 def prune(session: CliSession, everything: bool, filters: dict[str, list[str]], force: bool) -> None:
+    announce_remote_target(session, "Unused volumes")
     confirm(
         force,
         f"This will remove {'all' if everything else 'anonymous'} local volumes not used by at least one container or service.",

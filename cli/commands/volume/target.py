@@ -21,6 +21,7 @@ from cli.names.arguments import name_argument, names_argument
 from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list
 from cli.show.objects import for_each_name
+from cli.stack.confirm.announce import announce_remote_target
 from common.notation.pairs import collect_credentials
 from common.notation.restic_variables import describe_overridden_variables
 
@@ -187,6 +188,7 @@ def ls(session: CliSession, form: str, quiet: bool) -> None:
 @click.pass_obj
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Save the output of `shoal volume target key` first. The backups cannot be read without it."""
+    announce_remote_target(session, "Target", *names)
     for_each_name(
         names, lambda target: session.client.delete(object_path(f"{VOLUMES_PATH.removeprefix('/')}/targets", target))
     )

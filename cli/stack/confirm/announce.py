@@ -1,4 +1,4 @@
-"""Names the target of a command that changes a stack, so that production is never the target by accident.
+"""Names the target of a command that changes a stack, or that deletes or stops anything, so that a slip is noticed.
 
 The line goes to stderr, because scripts parse stdout. tests/unit/cli/test_remote_target.py checks every command for it.
 """
@@ -23,8 +23,9 @@ def announce_target(session: CliSession, stack: str, files: ProjectFiles | None)
 
 def announce_remote_target(session: CliSession, kind: str, *names: str) -> None:
     """Print the objects and the context, unless the daemon is local. A context's UNIX socket may be forwarded from a server."""
-    if session.client.is_remote or session.context_name != DEFAULT_CONTEXT:
-        _announce_once(session, f"{kind} {', '.join(names)}")
+    if session.context_name != DEFAULT_CONTEXT or session.client.is_remote:
+        subject = f"{kind} {', '.join(names)}" if names else kind
+        _announce_once(session, subject)
 
 
 def describe_context(session: CliSession) -> str:

@@ -1,17 +1,19 @@
-"""Tests that every command that changes a remote stack names its target, and that `down` and `watch` ask first."""
+"""Tests that each command that changes a remote stack or deletes something names its target, and that `down` and `watch` ask first."""
 
 import os
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from cli import catalog
 from cli.api.client import DaemonClient
+from cli.api.errors import CliError
 from cli.api.node_info import is_development_node
+from cli.commands.cluster import backup, remove
 from cli.commands.compose import containers
 from cli.commands.stack import down
 from cli.main import run_command_line
@@ -51,13 +53,53 @@ CHANGING = {
     "volume restore": "--in-place data",
     "volume revert": "data",
 }
+# The other commands that delete, revoke or stop something.
+DELETING = {
+    **dict.fromkeys(("builder prune", "container prune", "image prune", "network prune"), "-f"),
+    **dict.fromkeys(("system prune", "volume prune", "registry gc", "cluster forget"), "-f"),
+    **dict.fromkeys(("rmi", "image rm", "network rm", "volume target rm", "config rm", "secret rm"), "old"),
+    **dict.fromkeys(("notify rm", "preview rm", "registry rm", "registry logout", "user rm", "user renew"), "old"),
+    **dict.fromkeys(("node rm", "node demote", "node update"), "node2"),
+    **dict.fromkeys(("cluster api disable", "cluster backup-schedule rm", "node rebalance", "swarm leave"), ""),
+    **dict.fromkeys(("swarm ca", "swarm unlock-key"), "--rotate"),
+    "swarm join-token": "--rotate worker",
+    "swarm init": "--force-new-cluster",
+    "user tokens": "--revoke old ci",
+    "user update": "--role view ci",
+    "cluster recover": "--from /backups --key-file compose.env",
+    "cluster restore": "cluster.backup",
+    "cluster remove": "--force server.invalid",
+}
 # `compose exec` and `exec` name their target only on a terminal, because stderr belongs to the user's command.
-NOT_CHANGING = {
+# `cluster take-over` and `cluster upgrade` act on the hosts that they list, and `compose wait --down-project` runs `down`.
+HARMLESS = {
+    "": "attach build commit completion create dashboard diff doctor events exec export help history images import info "
+    "inspect load login logout logs plan port port-forward ps pull push run save search stats status tag top version "
+    "wait who-uses",
+    "builder": "build",
+    "cluster": "add backup connect create migrate take-over upgrade verify",
+    "cluster api": "enable",
+    "cluster backup-schedule": "run set show",
     "compose": "attach build config events exec export images logs ls port ps pull push stats top version volumes wait",
-    "stack": "config diff history logs ls ps services",
-    "service": "history inspect logs ls pins ps",
+    "config": "create inspect ls",
+    "container": "attach commit create diff exec export inspect logs ls port run stats top wait",
+    "context": "create import inspect ls rm show update use",
     "env": "ls",
-    "volume": "backup check create inspect ls prune snapshots target",
+    "image": "build history import inspect load ls pull push save tag",
+    "network": "create doctor inspect ls rotate-keys",
+    "node": "inspect ls ok-to-stop promote ps stats",
+    "notify": "add ls test",
+    "preview": "create ls",
+    "registry": "credentials df login ls tags update",
+    "secret": "create inspect ls",
+    "service": "history inspect logs ls pins ps",
+    "stack": "config diff history logs ls ps services",
+    "swarm": "join rotate-key unlock update",
+    "system": "df dial-stdio events info",
+    "user": "create inspect ls",
+    "volume": "backup check create inspect ls snapshots",
+    "volume target": "add key ls update",
+    "web": "ls renew requests trust update",
 }
 INFO = {"Name": "node1", "Swarm": {"NodeID": "node1"}}
 DEVELOPMENT_INFO = {**INFO, "Development": True}
@@ -102,12 +144,23 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureF
         yield run
 
 
-def test_every_stack_command_is_classified() -> None:
-    for group, readers in NOT_CHANGING.items():
-        table = catalog.ROOT[group].target
-        assert isinstance(table, dict)
-        commands = {f"{group} {name}" for name, entry in table.items() if entry.section and name not in readers.split()}
-        assert commands <= CHANGING.keys(), "add the command to CHANGING and announce its target, or to NOT_CHANGING"
+def list_commands(table: dict[str, catalog.CommandEntry], group: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the name and the implementation of each command that the help lists."""
+    for name, entry in table.items():
+        command = f"{group} {name}".strip()
+        if isinstance(entry.target, dict):
+            yield from list_commands(entry.target, command)
+        elif entry.section:
+            yield command, entry.target
+
+
+def test_every_command_is_classified() -> None:
+    implementations = dict(list_commands(catalog.ROOT))
+    harmless = {f"{group} {name}".strip() for group, names in HARMLESS.items() for name in names.split()}
+    classified = {implementations[command] for command in (*CHANGING, *DELETING, *harmless)}
+
+    missing = [command for command, implementation in implementations.items() if implementation not in classified]
+    assert not missing, "add the command to CHANGING or DELETING and announce its target, or to HARMLESS"
 
 
 def test_every_documented_scope_is_covered() -> None:
@@ -123,6 +176,31 @@ def test_remote_target_is_named_once_on_stderr(run: Run, command: str) -> None:
     result = run(f"{command} {CHANGING[command]}")
     assert len(re.findall(r"^\w+ \S+ on context default \(unix://", result.err, re.M)) == 1, result.err
     assert "unix://" not in result.out
+
+
+@pytest.mark.parametrize("command", DELETING)
+def test_command_that_deletes_names_the_context_on_stderr(
+    run: Run, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setattr(backup, "read_backup", lambda *_: (None, b"backup"))
+    monkeypatch.setattr(remove, "inspect_hosts", lambda _: None)
+    monkeypatch.setattr(remove, "_list_nodes", lambda *_: ["node2"])
+    monkeypatch.setattr(remove.saved_context, "find_logins", Mock(side_effect=CliError("no login")))
+
+    result = run(f"--context production {command} {DELETING[command]}")
+    assert result.err.count(" on context production (unix://") == 1, result.err
+    assert "unix://" not in result.out
+
+
+@pytest.mark.parametrize("command", [command for command in DELETING if command.endswith("prune")])
+def test_prune_names_the_context_before_it_asks(
+    run: Run, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], command: str
+) -> None:
+    printed_before = []
+    monkeypatch.setattr("builtins.input", lambda _: printed_before.append(capsys.readouterr().err) or "n")
+
+    assert not run(f"--context production {command}").has_changed
+    assert " on context production (" in printed_before[0]
 
 
 def test_exec_names_its_target_only_on_a_terminal(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
