@@ -240,6 +240,7 @@ class WorkerDaemon:
             self._membership,
             extra_findings=self._list_component_findings,
             get_proxy_pid=lambda: self._proxy.processes.pid,
+            claim_forwarding=self._networks.forwarding.claim,
         )
         self._session = self._create_session()
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from common.text.addresses import parse_unmapped_ip
 
 MAX_HOST_SUBNETS = 256
-_MIN_PREFIX_LENGTH = 8  # VPNs override the default route with shorter prefixes, such as 0.0.0.0/1
+MIN_SUBNET_PREFIX_LENGTH = 8  # VPNs override the default route with shorter prefixes, such as 0.0.0.0/1
 _ROUTE_TABLE = Path("/proc/net/route")
 _CONTAINER_INTERFACES = re.compile(r"br-[0-9a-z]{12}|shoal[0-9a-f]{1,6}|docker\d+|wg-shoal[0-9a-f]{0,6}")
 
@@ -33,7 +33,7 @@ def routed_host_subnets(routes: Path = _ROUTE_TABLE) -> list[str]:
     for line in routes.read_text().splitlines()[1:]:
         interface, destination, gateway, _, _, _, _, mask, *_ = line.split()
         length = int(mask, 16).bit_count()
-        if length >= _MIN_PREFIX_LENGTH and not is_container_interface(interface):
+        if length >= MIN_SUBNET_PREFIX_LENGTH and not is_container_interface(interface):
             entries.add((int(gateway, 16) != 0, length, destination))
     selected = sorted(entries)[:MAX_HOST_SUBNETS]
     return [*map(str, sorted({IPv4Network((_parse_hex_address(address), length)) for _, length, address in selected}))]

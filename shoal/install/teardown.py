@@ -20,6 +20,7 @@ from shoal.directory_lock import ROOT_MODE, lock_directory
 from shoal.install.steps import SetupStep
 from shoal.processes import list_container_pids, list_helper_pids
 from worker.images.overlay import read_mount_table
+from worker.network.firewall.host_forwarding import list_declared_versions, read_claimed_versions
 from worker.network.firewall.port_listeners import ListenerKeeper
 from worker.network.kernel import links, nft, rtnl
 from worker.network.kernel.netlink import NetlinkSocket
@@ -75,6 +76,9 @@ def _remove_networks(settings: DaemonSettings) -> None:
         links.remove_interface(name)
     remove_wireguard_go_device(WIREGUARD_INTERFACE + settings.instance_suffix)
 
+    if settings.dev:
+        _turn_forwarding_off(settings)
+
     name = settings.nft_table
     nat_tables = [name, f"{name}_svc"]
     standby_tables = [table + nft.STANDBY_TABLE_SUFFIX for table in nat_tables]
@@ -82,6 +86,25 @@ def _remove_networks(settings: DaemonSettings) -> None:
         nft.apply_nft_script(nft.delete_table_script(table))
     with suppress(nft.NftError):  # the kernel may lack this family
         nft.apply_nft_script(nft.delete_table_script(name, "bridge"))
+
+
+def _turn_forwarding_off(settings: DaemonSettings) -> None:
+    """Undo what the daemon turned on, before its filter for the uplinks is deleted. Forwarding stays on if others may rely on it."""
+    if _has_other_forwarding_user(settings):
+        return
+    claimed = read_claimed_versions(settings) & links.list_forwarded_versions()
+    for version in claimed - list_declared_versions():
+        links.set_sysctl(links.IP_FORWARDING_SYSCTLS[version], "0")
+
+
+def _has_other_forwarding_user(settings: DaemonSettings) -> bool:
+    """Return whether the host has another program's bridge or NAT rules, as with Docker, libvirt or a hotspot."""
+    with NetlinkSocket() as sock:
+        if any(link.kind == "bridge" for link in rtnl.list_links(sock)):
+            return True
+    tables = nft.apply_nft_script("list chains").split("table ")[1:]
+    foreign = [table for table in tables if not table.startswith(f"inet {settings.nft_table}")]
+    return any("type nat hook postrouting" in table for table in foreign)
 
 
 def _remove_mounts(settings: DaemonSettings) -> None:

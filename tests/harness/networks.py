@@ -106,12 +106,12 @@ class NetworkTestbed:
 
 
 @asynccontextmanager
-async def network_testbed(*, dns: Sequence[str] = ()) -> AsyncIterator[NetworkTestbed]:
+async def network_testbed(*, dns: Sequence[str] = (), dev: bool = False) -> AsyncIterator[NetworkTestbed]:
     directory = Path("/dev/shm") / f"shoal-net-{os.urandom(3).hex()}"
     directory.mkdir()
     with host() as test_host:
         testbed = NetworkTestbed(
-            test_host, DaemonSettings(root=directory / "root", state=directory / "state", dns=list(dns))
+            test_host, DaemonSettings(root=directory / "root", state=directory / "state", dns=list(dns), dev=dev)
         )
         try:
             await testbed.start()

@@ -33,6 +33,7 @@ from worker.api.diagnostics import connectivity
 from worker.host import host, interpreter
 from worker.host.replaced_code import list_replaced_code
 from worker.membership.node_certificates import collect_node_certificates, load_server_certificate
+from worker.network.doctor.open_forwarding import find_open_forwarding
 from worker.network.kernel import links
 from worker.proxy.layout import LOCAL_CA_FILE
 from worker.runtime.cgroups import cgroup_hierarchies
@@ -216,6 +217,10 @@ def check_forwarding(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     yield from changed_sysctl_findings(wrong, repaired=context.repair)
 
 
+def check_routing(context: NodeCheckContext) -> Iterator[DoctorFinding]:
+    yield from find_open_forwarding(context.settings)
+
+
 def _sysctl_differs(path: Path, expected: str) -> bool:
     return path.exists() and path.read_text().strip() != expected
 
@@ -318,6 +323,7 @@ CHECKS: tuple[Check, ...] = (
         check_kernel,
         check_processes,
         check_memory,
+        check_routing,
     ),
     *(check_forwarding, check_connections, check_watchers, check_neighbours, check_managers, check_registry),
 )

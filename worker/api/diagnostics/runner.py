@@ -7,7 +7,7 @@ running.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
@@ -30,6 +30,7 @@ class NodeDoctor:
     checks: Sequence[Check] = CHECKS
     extra_findings: Callable[[], Iterable[DoctorFinding]] = tuple
     get_proxy_pid: Callable[[], int] = lambda: 0
+    claim_forwarding: Callable[[], Awaitable[None]] | None = None  # which a repair may turn on
 
     def __post_init__(self) -> None:
         store = with_store_certificates(self.settings)
@@ -46,6 +47,9 @@ class NodeDoctor:
         self._running_checks: dict[tuple[Check, bool], Future[list[DoctorFinding]]] = {}
 
     async def run_checks(self, repair: bool) -> list[DoctorFinding]:
+        if repair and self.claim_forwarding:
+            await self.claim_forwarding()
+
         member = self.membership
         context = NodeCheckContext(
             self.settings, member.identity, member.error, self._server_certificates, repair, self.get_proxy_pid()

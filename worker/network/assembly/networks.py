@@ -55,6 +55,7 @@ from worker.network.doctor.interfaces import SandboxInterfaceChecks
 from worker.network.doctor.rules import NftRuleChecks
 from worker.network.firewall.antispoofing import AntiSpoofing
 from worker.network.firewall.firewall import Firewall
+from worker.network.firewall.host_forwarding import HostForwarding
 from worker.network.firewall.port_listeners import ListenerKeeper
 from worker.network.firewall.port_mapping import PortPublisher
 from worker.network.firewall.ports import HostPortReservations
@@ -102,8 +103,9 @@ class LocalNetworkManager:
         prefix = f"{settings.nft_table}: "
         self._wireguard = WireGuardTunnel(settings, self._threads, plane.local_node)
         overlays = OverlayTunnels(prefix, self._threads, self._wireguard, plane.local_node)
-        self._bridges = BridgeManager(prefix, self._threads, overlays)
         self._firewall = Firewall(settings.nft_table)
+        self.forwarding = HostForwarding(settings, self._firewall, self._threads)
+        self._bridges = BridgeManager(prefix, self._threads, overlays, self.forwarding)
         senders = VxlanSenders(self._firewall, self._catalog)
         self._prober = DataPathProber(self._threads, overlays, self._wireguard, senders, plane.local_node)
         self._anti_spoofing = AntiSpoofing(settings.nft_table)
@@ -188,9 +190,18 @@ class LocalNetworkManager:
                 ConntrackFlowChecks(self._catalog, overlays, self._sandboxes, self._vips, self._threads).checks,
             ],
         )
-        self.firewall_watcher = HostFirewallWatcher(settings, self._catalog, self._firewall, self.doctor, self._threads)
+        self.firewall_watcher = HostFirewallWatcher(
+            settings, self._catalog, self._firewall, self.forwarding, self.doctor, self._threads
+        )
         self.host_watcher = HostNetworkWatcher(
-            self._catalog, self._bridges, overlays, self._wireguard, self._sandboxes, self._threads, plane.local_node
+            self._catalog,
+            self._bridges,
+            overlays,
+            self._wireguard,
+            self._sandboxes,
+            self.forwarding,
+            self._threads,
+            plane.local_node,
         )
         self.build_uplink = BuildUplink(self._catalog, etc, self._threads, self.create)
         self.task_connections = TaskConnections(self._catalog, self._records, self._threads)
@@ -274,6 +285,7 @@ class LocalNetworkManager:
             assigned = {attachment.network for attachment in record.spec.attachments} if record.spec.assigned else set()
             self._attachments.restore(record.id, {endpoint.network_id for endpoint in record.endpoints} - assigned)
         self._publisher.restore_forwards(self._sandboxes.port_forwards())
+        await self.forwarding.load()
         await self._rule_checks.rebuild()
         if not any(self._sandboxes.all()):  # as after a reboot; running containers must not wait for their daemon
             await self.firewall_watcher.restore_at_boot()

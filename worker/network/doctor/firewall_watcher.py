@@ -26,6 +26,7 @@ from common.settings import DaemonSettings
 from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
 from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_networks, read_host_ruleset
 from worker.network.firewall.firewall import Firewall
+from worker.network.firewall.host_forwarding import HostForwarding
 from worker.network.kernel.links import enable_ip_forwarding
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.nft_monitor import RulesetMonitor
@@ -56,12 +57,14 @@ class HostFirewallWatcher:
         settings: DaemonSettings,
         catalog: NetworkCatalog,
         firewall: Firewall,
+        forwarding: HostForwarding,
         doctor: NetworkDoctor,
         threads: NetnsThreadPool,
     ) -> None:
         self._settings = settings
         self._catalog = catalog
         self._firewall = firewall
+        self._forwarding = forwarding
         self._doctor = doctor
         self._threads = threads
         self._blocking_chain = ""
@@ -136,6 +139,7 @@ class HostFirewallWatcher:
 
         # Docker changes the bridge sysctls when it starts. After a flush, isolation must be restored before forwarding is allowed.
         if self._synced and inputs.chains != self._synced.chains:
+            await self._forwarding.claim()
             await self._threads.run(partial(enable_ip_forwarding, ipv6=False))
             await self._doctor.repair_host_tables()
         self._synced = inputs

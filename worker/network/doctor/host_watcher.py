@@ -1,12 +1,14 @@
-"""Follows the host's forwarding sysctls and the interface that carries overlay traffic, and reports what it cannot repair.
+"""Follows the host's forwarding sysctls, its uplinks and the interface that carries overlay traffic, and reports what it cannot repair.
 
-It polls, because the kernel announces no change of the bridge sysctls. No repair restarts a container or needs a manager.
-Choosing another address for the node is up to worker/membership.
+It polls, because the kernel announces no change of the bridge sysctls. Only the uplinks are followed through announcements. No repair
+restarts a container or needs a manager. Choosing another address for the node is up to worker/membership.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -20,8 +22,10 @@ from common.model import NodeDescription
 from common.net.mtu import MIN_IPV6_MTU
 from worker.network.base import LocalNodeInfo
 from worker.network.doctor.foreign_firewalls import list_routed_networks
+from worker.network.firewall.host_forwarding import HostForwarding
 from worker.network.kernel import links
 from worker.network.kernel.namespaces import NetnsThreadPool
+from worker.network.kernel.route_monitor import RouteMonitor
 from worker.network.model.catalog import NetworkCatalog
 from worker.network.model.live import LiveNetwork
 from worker.network.overlay.bridges import BridgeManager
@@ -30,6 +34,7 @@ from worker.network.sandbox.sandboxes import NetworkSandboxes
 from worker.network.wireguard.tunnel import WireGuardTunnel
 
 POLL_INTERVAL = 4.0  # seconds
+_MIN_UPLINK_CHECK_INTERVAL = 0.25  # seconds; every container start changes an interface
 
 log = structlog.get_logger()
 
@@ -49,6 +54,7 @@ class HostNetworkWatcher:
     overlays: OverlayTunnels
     wireguard: WireGuardTunnel
     sandboxes: NetworkSandboxes
+    forwarding: HostForwarding
     threads: NetnsThreadPool
     local_node: Callable[[], LocalNodeInfo]
 
@@ -64,9 +70,19 @@ class HostNetworkWatcher:
         return replace(node, forwarding_error=self._forwarding_error, interface_error=interface_error)
 
     async def run(self) -> None:
-        while True:
-            await sleep_aligned(POLL_INTERVAL)
-            await self.check()
+        async with asyncio.TaskGroup() as group:
+            if self.forwarding.filters_uplinks:
+                group.create_task(self._follow_uplinks(), name="uplinks")
+            while True:
+                await sleep_aligned(POLL_INTERVAL)
+                await self.check()
+
+    async def _follow_uplinks(self) -> None:
+        with closing(await self.threads.run(RouteMonitor, RouteMonitor.close)) as monitor:
+            while True:
+                await self.forwarding.follow_uplinks()
+                await asyncio.sleep(_MIN_UPLINK_CHECK_INTERVAL)
+                await monitor.wait()
 
     async def check(self) -> None:
         error = await self._restore_forwarding()
@@ -89,6 +105,7 @@ class HostNetworkWatcher:
         if not changed and not ipv6:  # the switch to a thread costs more than this check
             return ""
         try:
+            await self.forwarding.claim(ipv6=ipv6)
             return await self.threads.run(partial(_restore_sysctls, changed, ipv6=ipv6))
         except OSError as error:
             return f"{error.filename}: {error.strerror}"

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from worker.network.firewall.uplinks import UPLINK_CHAIN, UplinkFilter, uplink_filter_commands
 from worker.network.kernel.nft import NftContext
 from worker.network.model.live import BridgeFirewallRules
 
@@ -120,6 +121,8 @@ def firewall_table_script(name: str) -> str:
     oifname != @bridges ip saddr @masquerade4 masquerade
     oifname != @bridges ip6 saddr @masquerade6 masquerade
   }}
+  chain {UPLINK_CHAIN} {{
+  }}
   chain forward {{
     type filter hook forward priority filter; policy accept;
     iifname @internal drop
@@ -127,6 +130,7 @@ def firewall_table_script(name: str) -> str:
     oifname @bridges ct state established,related accept
     oifname @bridges ct status dnat accept
     oifname @bridges drop
+    jump {UPLINK_CHAIN}
   }}
 }}
 """
@@ -198,6 +202,7 @@ class Firewall:
         self._vxlan_filter = VxlanFilter()
         self._data_paths: frozenset[tuple[str, int]] = frozenset()
         self.extra_chains: Callable[[str], str] = lambda _: ""  # renders them for a table name
+        self.uplink_filter = UplinkFilter()
         self.listening_ports: frozenset[int] | None = None  # None until the services are known
 
     @property
@@ -212,6 +217,7 @@ class Firewall:
         elements += _element_command("add", table, "served", _port_strings(self.listening_ports or ()))
         elements += _tunnel_port_elements(table, self._data_paths)
         elements += _vxlan_filter_commands(table, VxlanFilter(), self._vxlan_filter)
+        elements += uplink_filter_commands(table, self.uplink_filter)
         return (
             firewall_table_script(table) + self.extra_chains(table) + elements + nft_port_forward_commands(table, ports)
         )
@@ -241,6 +247,13 @@ class Firewall:
         if script := _vxlan_filter_commands(self._name, self._vxlan_filter, desired):
             self._nft.apply(script)
             self._vxlan_filter = desired
+
+    def filter_uplinks(self, desired: UplinkFilter) -> None:
+        """Replace the filter. If that raises NftError, the next `rebuild` applies it."""
+        if desired != self.uplink_filter:
+            self.uplink_filter = desired
+            flush = f"flush chain inet {self._name} {UPLINK_CHAIN}\n"
+            self._nft.apply(flush + uplink_filter_commands(self._name, desired))
 
     def set_listening_ports(self, ports: Collection[int]) -> None:
         """Set the TCP ports on which this node listens for services. Internal networks are blocked from them."""

@@ -21,6 +21,7 @@ from worker.network.kernel.rtnl import Interface
 
 _INTERNET_MTU = 1500
 _IPV6_FORWARDING = "net/ipv6/conf/all/forwarding"
+IP_FORWARDING_SYSCTLS = {4: "net/ipv4/ip_forward", 6: _IPV6_FORWARDING}
 _RA_DEFAULT_ROUTE_FLAGS = 0x10000 | 0x40000  # RTF_DEFAULT, RTF_ADDRCONF
 
 
@@ -45,6 +46,16 @@ def list_changed_sysctls(names: Iterable[str] = FORWARDING_SYSCTLS) -> list[str]
     return changed
 
 
+def list_forwarded_versions() -> set[int]:
+    """Return the IP versions whose forwarding is on. This needs no thread either."""
+    versions = set()
+    for version, name in IP_FORWARDING_SYSCTLS.items():
+        with suppress(FileNotFoundError):  # the kernel has no IPv6
+            if read_sysctl(name) != "0":
+                versions.add(version)
+    return versions
+
+
 def find_foreign_bridge() -> str:
     """Return the name of a bridge that has ports and is not Shoal's, or ""."""
     with NetlinkSocket() as sock:
@@ -57,7 +68,7 @@ def find_foreign_bridge() -> str:
 
 
 def enable_ip_forwarding(*, ipv6: bool, names: Iterable[str] = FORWARDING_SYSCTLS) -> list[str]:
-    """Set the forwarding sysctls, and return the names of those that had another value."""
+    """Set the forwarding sysctls, and return the names of those that had another value. Call `HostForwarding.claim` first."""
     changed = list_changed_sysctls(names)
     for name in changed:
         set_sysctl(name, FORWARDING_SYSCTLS[name])
@@ -110,11 +121,14 @@ class BridgeSpec(msgspec.Struct, frozen=True, kw_only=True):
     fresh: bool = False
     exact: bool = False
 
+    @property
+    def has_ipv6(self) -> bool:
+        return any(address.version == 6 for address in self.addresses)
+
 
 def ensure_bridge(spec: BridgeSpec) -> int:
     """Create or repair the bridge and its addresses, and return its index. Raises Conflict."""
-    ipv6 = any(address.version == 6 for address in spec.addresses)
-    enable_ip_forwarding(ipv6=ipv6)
+    enable_ip_forwarding(ipv6=spec.has_ipv6)
     with NetlinkSocket() as sock:
         link = rtnl.get_link(sock, spec.name)
         if link and (spec.fresh or link.kind != "bridge"):
@@ -126,7 +140,7 @@ def ensure_bridge(spec: BridgeSpec) -> int:
             sock.send(rtnl.new_bridge(spec.name, spec.mac, spec.mtu))
             link = rtnl.get_link(sock, spec.name)
         assert link
-        _set_bridge_sysctls(spec.name, ipv6=ipv6)
+        _set_bridge_sysctls(spec.name, ipv6=spec.has_ipv6)
         addresses = (rtnl.new_address(link.index, address) for address in spec.addresses)
         # Keep the link-local address: the kernel needs it for neighbor discovery when forwarding packets.
         sock.send(rtnl.set_link_group(link.index, BRIDGE_GROUP), rtnl.set_link_up(link.index), *addresses)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import socket
-from contextlib import suppress
 
 from common.aio.timeouts import wait_event
 from worker.network.kernel.netlink import NETFILTER_OPEN_LOCK, NETLINK_NETFILTER
+from worker.network.kernel.route_monitor import discard_messages
 
 _SOL_NETLINK = 270
 _ADD_MEMBERSHIP = 1
@@ -32,7 +31,7 @@ class RulesetMonitor:
     def arm(self) -> None:
         """Call this before reading the ruleset, so that no change is missed."""
         self._changed.clear()
-        self._discard_messages()
+        discard_messages(self._socket)
         self._socket.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _NFTABLES_GROUP)
         asyncio.get_running_loop().add_reader(self._socket, self._on_change)
 
@@ -47,12 +46,3 @@ class RulesetMonitor:
         asyncio.get_running_loop().remove_reader(self._socket)
         self._socket.setsockopt(_SOL_NETLINK, _DROP_MEMBERSHIP, _NFTABLES_GROUP)
         self._changed.set()
-
-    def _discard_messages(self) -> None:
-        with suppress(BlockingIOError):
-            while True:
-                try:
-                    self._socket.recv(1)
-                except OSError as error:
-                    if error.errno != errno.ENOBUFS:  # which only reports dropped messages
-                        raise

@@ -42,6 +42,8 @@ _NEWADDR, _DELADDR, _GETADDR, _NEWROUTE, _GETROUTE = 20, 21, 22, 24, 26
 _IFINFO = struct.Struct("=BxHiII")
 _UP = 1
 _RTA_OIF, _RTA_METRICS, _RTA_MULTIPATH = 4, 8, 9
+_RTA_GATEWAY, _RTA_VIA = 5, 18
+_NEXT_HOP = struct.Struct("=HBBi")  # length, flags, weight, link index
 _RTAX_MTU = 2
 _RTN_UNICAST = 1
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_MASTER, _IFLA_LINKINFO, _IFLA_IFALIAS = 1, 3, 4, 10, 18, 20
@@ -74,6 +76,15 @@ class NetworkLink(msgspec.Struct, frozen=True):
     up: bool
     alias: str = ""
     group: int = 0
+
+
+class NextHop(msgspec.Struct, frozen=True):
+    """Describes one path of a route. `index` is that of its interface."""
+
+    index: int
+    prefix_length: int
+    is_host_route: bool
+    has_gateway: bool
 
 
 def _ifinfo(index: int = 0, flags: int = 0, change: int = 0, family: int = 0) -> bytes:
@@ -370,6 +381,28 @@ def default_route_mtus(sock: NetlinkSocket) -> Iterator[tuple[int, int]]:
             route_mtu = int.from_bytes(metrics.get(_RTAX_MTU, b""), "little")
             if index := attrs.get(_RTA_OIF) or attrs.get(_RTA_MULTIPATH, b"")[4:8]:
                 yield version, route_mtu or link_mtu(sock, int.from_bytes(index, "little"))
+
+
+def list_next_hops(sock: NetlinkSocket) -> Iterator[NextHop]:
+    """Yield the paths of the IPv4 and IPv6 unicast routes of all tables."""
+    for family, address_length in ((socket.AF_INET, 32), (socket.AF_INET6, 128)):
+        request = NetlinkMessage(_GETROUTE, struct.pack("=BBBBBBBBI", family, 0, 0, 0, 0, 0, 0, 0, 0))
+        routes = [p for p in sock.dump(request) if p[0] == family and p[7] == _RTN_UNICAST]
+        for payload in routes:
+            length = payload[1]
+            for index, attrs in _list_paths(parse_netlink_attributes(payload[12:])):
+                yield NextHop(index, length, length == address_length, _RTA_GATEWAY in attrs or _RTA_VIA in attrs)
+
+
+def _list_paths(route: dict[int, bytes]) -> Iterator[tuple[int, dict[int, bytes]]]:
+    """Yield (link index, attributes) for each path."""
+    if _RTA_OIF in route:
+        yield int.from_bytes(route[_RTA_OIF], "little"), route
+    remaining = route.get(_RTA_MULTIPATH, b"")
+    while remaining:
+        length, _, _, index = _NEXT_HOP.unpack_from(remaining)
+        yield index, parse_netlink_attributes(remaining[_NEXT_HOP.size : length])
+        remaining = remaining[length:]
 
 
 def link_mtu(sock: NetlinkSocket, index: int) -> int:

@@ -12,6 +12,7 @@ from functools import partial
 from common.errors import InvalidArgument, ShoalError
 from common.model import Network
 from common.net.mtu import MIN_IPV6_MTU, configured_mtu
+from worker.network.firewall.host_forwarding import HostForwarding
 from worker.network.kernel import links
 from worker.network.kernel.links import BridgeSpec
 from worker.network.kernel.namespaces import NetnsThreadPool
@@ -25,10 +26,13 @@ from worker.network.overlay.overlays import OverlayTunnels
 class BridgeManager:
     """Creates, updates and removes bridges. `alias_prefix` marks the devices that this daemon owns."""
 
-    def __init__(self, alias_prefix: str, threads: NetnsThreadPool, overlays: OverlayTunnels) -> None:
+    def __init__(
+        self, alias_prefix: str, threads: NetnsThreadPool, overlays: OverlayTunnels, forwarding: HostForwarding
+    ) -> None:
         self._alias_prefix = alias_prefix
         self._threads = threads
         self._overlays = overlays
+        self._forwarding = forwarding
 
     async def set_up(self, network: LiveNetwork, *, fresh: bool = False, recovering: bool = False) -> int:
         """Create or repair the network's bridge unless it is already set up, and return its index.
@@ -117,12 +121,9 @@ class BridgeManager:
         addresses = self._overlays.node_addresses(network) if network.cluster else None
         if not network.index or network.node_addresses != addresses:
             network.mtu = await self._overlays.compute_mtu(network)
-            network.index = await self._threads.run(
-                partial(
-                    links.ensure_bridge,
-                    build_bridge_spec(network, addresses, alias=f"{self._alias_prefix}{network.name}", fresh=fresh),
-                )
-            )
+            spec = build_bridge_spec(network, addresses, alias=f"{self._alias_prefix}{network.name}", fresh=fresh)
+            await self._forwarding.claim(ipv6=spec.has_ipv6)
+            network.index = await self._threads.run(partial(links.ensure_bridge, spec))
             network.node_addresses = addresses
         if network.cluster:
             await self._overlays.sync_tunnel(network)
