@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+from tests.released.corrections.host_firewall import route_through_laptop
 from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.loopback_logs import deploy_log_senders
 from tests.released.corrections.published_ports import connect_over_ipv6, restart_host_process
@@ -58,6 +59,7 @@ CORRECTIONS = {
     "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
     "loopback-logs": Correction("Loopback log servers", "apart", "together", scenario=deploy_log_senders, workers=1),
     "lost-client": Correction("Interrupted one-off commands", wrong="lost", right="halfway"),
+    "laptop-router": Correction("Routing laptops", "routed", "dropped", True, scenario=route_through_laptop),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),
     "ipv6-client": Correction("Relayed clients", "neighbor", "outside", scenario=connect_over_ipv6),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
