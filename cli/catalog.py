@@ -122,6 +122,8 @@ VOLUME = {
     "check": CommandEntry(f"{_V}.backup:check", "Verify the integrity of backups"),
     "choose": CommandEntry(f"{_V}.choose:choose", "Decide which node has a volume's current data"),
     "create": CommandEntry(f"{_V}.manage:create", "Create a volume"),
+    "download": CommandEntry(f"{_V}.files:download", "Download a file or directory from a backup"),
+    "files": CommandEntry(f"{_V}.files:files", "List the files in a backup"),
     "inspect": CommandEntry(f"{_V}.manage:inspect", "Show details of volumes"),
     "ls": CommandEntry(f"{_V}.manage:ls", "List volumes"),
     "move": CommandEntry(f"{_V}.move:move", "Move a volume to another node, with the services that use it"),

@@ -59,6 +59,7 @@ from worker.api.access.deploy_access import DeployRoleAccessControl
 from worker.api.access.deploy_images import DeployRoleImageAccess
 from worker.api.access.preview_access import PreviewAccess
 from worker.api.backups import backup_targets, backups, cluster_recovery
+from worker.api.backups.backup_files import LocalBackupFiles, backup_file_routes
 from worker.api.builds import build, content
 from worker.api.cluster import address, cluster, remote_access, store_certificates, swarm
 from worker.api.cluster_listener import ClusterApiListener
@@ -81,6 +82,7 @@ from worker.api.status.status import routes as status_routes
 from worker.api.tunnel import listing, ok_to_stop, usage
 from worker.api.tunnel.pool import NodeTunnelPool
 from worker.api.tunnel.proxy import RemoteContainerProxy
+from worker.api.tunnel.remote_backup_files import BackupFilesRouter, PeerBackupFiles
 from worker.api.tunnel.remote_backups import BackupRouter, PeerBackupHandler, restore_in_place_route
 from worker.api.tunnel.server import run_tunnel_server
 from worker.builder.builder import LocalImageBuilder
@@ -126,6 +128,7 @@ from worker.proxy.accesslog import AccessLog
 from worker.proxy.proxy import WebProxy
 from worker.runtime.conmon import ConmonRuntime
 from worker.storage.backups import status
+from worker.storage.backups.files import BackupFileReader
 from worker.storage.backups.service import BackupService
 from worker.storage.fencing.findings import suspension_findings
 from worker.storage.fencing.isolation import IsolationMonitor
@@ -424,7 +427,8 @@ class WorkerDaemon:
         audit_queue = create_audit_queue(settings.audit_log)
         audit = AuditLog(audit_queue, membership) if audit_queue else None
         peer_backups = PeerBackupHandler(self._backups.backups, settings, self._volumes, self._containers)
-        tunnel_routes = [*routes, *backups.backup_routes(peer_backups)]
+        peer_files = PeerBackupFiles(BackupFileReader(self._backups.backups))
+        tunnel_routes = [*routes, *backups.backup_routes(peer_backups), *backup_file_routes(peer_files)]
         tunnel = await stack.enter_async_context(
             run_tunnel_server(settings, self._containers, self._execs, tunnel_routes, audit)
         )
@@ -587,6 +591,7 @@ class WorkerDaemon:
             *usage.ClusterUsageEndpoints(manager, pool).routes(),
             *backups.backup_routes(router),
             restore_in_place_route(router),
+            *backup_file_routes(BackupFilesRouter(LocalBackupFiles(BackupFileReader(operations)), router)),
             *backup_targets.BackupTargetEndpoints(operations, manager, self._membership).routes(),
             *self._cluster_recovery_routes(),
             *project_files.routes(files, self._image_access.previews),

@@ -48,6 +48,8 @@ _LABELS_BY_PREFIX = {  # for paths that do not describe themselves
     "/volumes/backup": "back up volumes",
     "/volumes/check-files": "compare project files with volumes",
     "/volumes/check": "check volume backups",
+    "/volumes/download": "download files from backups",
+    "/volumes/files": "list the files in backups",
     "/volumes/restore": "restore volumes",
     "/volumes/snapshots": "list volume backups",
     "/volumes/targets": "manage backup targets",

@@ -304,6 +304,9 @@ GET    /shoal/v1/usage                                                   tunnel
 POST   /shoal/v1/volumes/backup                                          tunnel
 POST   /shoal/v1/volumes/check                                           tunnel
 POST   /shoal/v1/volumes/check-files                                     tunnel
+GET    /shoal/v1/volumes/download
+POST   /shoal/v1/volumes/download                                        tunnel
+POST   /shoal/v1/volumes/files                                           tunnel
 POST   /shoal/v1/volumes/restore                                         tunnel
 POST   /shoal/v1/volumes/restore/in-place
 POST   /shoal/v1/volumes/restore/plan                                    tunnel

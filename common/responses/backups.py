@@ -60,3 +60,32 @@ class RestoreJson(TypedDict):
     State: str
     Message: str
     Restarted: list[str]
+
+
+class BackupFileJson(TypedDict):
+    """Describes a file in a backup. `Type` is file, dir, symlink, fifo, socket, dev or chardev. `Mode` has the permission bits."""
+
+    Path: str
+    Type: str
+    Size: int
+    Mode: int
+    UID: int
+    GID: int
+    Modified: Timestamp
+
+
+class BackupFilesJson(TypedDict):
+    """Describes a line of POST /volumes/files. The first has `Snapshot`, and the last has `Complete` or `error`."""
+
+    Snapshot: NotRequired[BackupSnapshotJson]
+    Files: NotRequired[list[BackupFileJson]]
+    Complete: NotRequired[bool]
+    error: NotRequired[str]
+
+
+class BackupDownloadJson(TypedDict):
+    """Describes the first frame of POST /volumes/download. `Name` is the file's name, also at the root of an archive."""
+
+    Snapshot: BackupSnapshotJson
+    File: BackupFileJson
+    Name: str

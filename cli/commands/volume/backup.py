@@ -53,10 +53,12 @@ def _list_snapshots(session: CliSession, source: dict[str, str], volume: str) ->
     return snapshots
 
 
-def _resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: str) -> str:
+def resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: str) -> str:
     """Resolve the name of a volume that may exist only in its backups."""
 
     def has_backups(volume: str) -> bool:
+        if volume.startswith((".", "~")):  # a project path, which saves a slow request
+            return False
         return bool(source["Target"] and _list_snapshots(session, source, volume))
 
     return resolve_volume_name(session.client, name, has_backups)
@@ -170,7 +172,7 @@ def _list_snapshots_by_short_name(session: CliSession, source: dict[str, str], g
     return []
 
 
-def _resolve_node_id(session: CliSession, name: str) -> str:
+def resolve_backup_node_id(session: CliSession, name: str) -> str:
     """Return the node ID that backups record. An unknown name is returned unchanged: it may be a removed node's ID."""
     try:
         return str(session.client.get(object_path("nodes", name))["ID"]) if name else ""
@@ -251,7 +253,7 @@ def restore(
 
     announce_remote_target(session, "Volume", volume)
     source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
-    volume = _resolve_backed_up_volume(session, source, volume)
+    volume = resolve_backed_up_volume(session, source, volume)
     if cancel:
         cancel_restore(session.client, volume, quiet=quiet)
         return
@@ -263,7 +265,7 @@ def restore(
         "Volume": volume,
         "To": to,
         "At": f"snapshot:{snapshot}" if snapshot else at,
-        "Node": _resolve_node_id(session, node),
+        "Node": resolve_backup_node_id(session, node),
         "SetAside": set_aside,
         **source,
     }
@@ -300,7 +302,7 @@ def check(
     if volume and not restore:
         raise click.UsageError("a volume name requires --restore: without it, the whole repository is checked")
     source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
-    volume = _resolve_backed_up_volume(session, source, volume)
+    volume = resolve_backed_up_volume(session, source, volume)
     request = {**source, "Data": read_data}
     result = _post_with_progress(
         session, "check", {**request, "Restore": True, "Volume": volume} if restore else request

@@ -97,7 +97,7 @@ HARMLESS = {
     "swarm": "join rotate-key unlock update",
     "system": "df dial-stdio events info",
     "user": "create inspect ls",
-    "volume": "backup check create inspect ls snapshots",
+    "volume": "backup check create download files inspect ls snapshots",
     "volume target": "add key ls update",
     "web": "ls renew requests trust update",
 }

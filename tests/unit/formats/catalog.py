@@ -114,6 +114,7 @@ import manager.validation.swarm
 import shoal.data_format
 import worker.agent.base
 import worker.agent.tasks.actions
+import worker.api.backups.backup_files
 import worker.api.backups.backup_targets
 import worker.api.backups.backups
 import worker.api.builds.build
@@ -198,6 +199,8 @@ import worker.runtime.base
 import worker.runtime.layout
 import worker.runtime.logdrivers.base
 import worker.runtime.logdrivers.connection
+import worker.storage.backups.file_entries
+import worker.storage.backups.files
 import worker.storage.backups.from_replica
 import worker.storage.backups.repo_store
 import worker.storage.backups.repository
@@ -475,6 +478,8 @@ API: dict[str, Any] = {
     "volume snapshots request": worker.api.backups.backups.ListBackupSnapshotsRequest,
     "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,
     "volume restore request": worker.api.backups.backups.RestoreVolumeRequest,
+    "backup files request": worker.api.backups.backup_files.BackupFilesRequest,
+    "backup download head": worker.storage.backups.files.BackupDownload,
     "backup check request": worker.api.backups.backups.CheckBackupRepoRequest,
     "backup target update request": worker.api.backups.backup_targets.UpdateBackupTargetRequest,
     "expected backups": common.protocol.backup_api.ExpectedBackups,
@@ -543,6 +548,7 @@ EXTERNAL: dict[str, Any] = {
     "etcd error response": manager.store.etcd.wire.EtcdErrorResponse,
     "restic snapshot": worker.storage.backups.repository._ResticSnapshot,
     "restic snapshot for retention": worker.storage.backups.repository._ResticSnapshot,
+    "restic file": worker.storage.backups.file_entries._ResticNode,
     "restic statistics": worker.storage.backups.repository._ResticStats,
     "restic REST file listing": worker.storage.backups.repo_store.BackupRepoFile,
 }

@@ -37,6 +37,7 @@ _UNAUDITED_WRITES = re.compile(
 )
 _SENSITIVE_READS = re.compile(  # reads that enter a container, or expose its files, an image or the cluster's keys
     r"/containers/[^/]+/(attach/ws|archive|export)|/dashboard/exec/[^/]+|/images(/.+)?/get|/shoal/v1/cluster/backup|/swarm/unlockkey"
+    r"|/shoal/v1/volumes/download"
 )
 
 

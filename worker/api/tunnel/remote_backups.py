@@ -163,6 +163,10 @@ class BackupRouter:
         async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
             return msgspec.json.decode(b"".join([line async for line in lines]))
 
+    async def locate_backup(self, request: R, volume: str) -> tuple[NodeLocation | None, R]:
+        """Return the node that reads a backup of `volume` (None for this one), and the request with the target's credentials."""
+        return await self._choose_node(request, volume)
+
     async def _dispatch(
         self,
         request: R,
@@ -250,19 +254,19 @@ class PeerBackupHandler(LocalBackupExecutor):
             raise Forbidden(
                 f"volume {request.volume} does not belong to a service: run the backup on the node that has the volume"
             )
-        return super().back_up(_require_credentials(request))
+        return super().back_up(require_credentials(request))
 
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
-        return super().restore(_require_credentials(request))
+        return super().restore(require_credentials(request))
 
     async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
-        return await super().plan_restore(_require_credentials(request))
+        return await super().plan_restore(require_credentials(request))
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
-        return super().check_repository(_require_credentials(request))
+        return super().check_repository(require_credentials(request))
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
-        return await super().list_snapshots(_require_credentials(request))
+        return await super().list_snapshots(require_credentials(request))
 
     def _is_accessible(self, name: str) -> bool:
         if self._settings.managers_reach == "all" or STACK_LABEL in (self._volumes.get(name).labels or {}):
@@ -271,7 +275,7 @@ class PeerBackupHandler(LocalBackupExecutor):
         return any(mount.name == name for container in tasks for mount in container.record.mounts)
 
 
-def _require_credentials(request: R) -> R:
+def require_credentials(request: R) -> R:
     """Reject a request without credentials: other nodes are not allowed to use the targets stored on this node."""
     if request.full_target is None:
         raise Forbidden("missing backup target credentials: the forwarding node must send them")

@@ -1,4 +1,4 @@
-"""Sends a POST request to another node's Engine API and streams the response line by line."""
+"""Sends a POST request to another node's Engine API and streams the response."""
 
 from __future__ import annotations
 
@@ -20,6 +20,20 @@ async def post_to_node(
     pool: NodeTunnelPool, node: NodeLocation, path: str, body: msgspec.Struct
 ) -> AsyncGenerator[bytes, None]:
     """POST `body` as JSON and yield the response lines. Raises the node's error, TunnelNotServed or Unavailable."""
+    rest = b""
+    async with aclosing(stream_from_node(pool, node, path, body)) as chunks:
+        async for chunk in chunks:
+            *lines, rest = (rest + chunk).split(b"\n")
+            for line in lines:
+                yield line
+    if rest:
+        yield rest
+
+
+async def stream_from_node(
+    pool: NodeTunnelPool, node: NodeLocation, path: str, body: msgspec.Struct
+) -> AsyncGenerator[bytes, None]:
+    """Like `post_to_node`, but yield the response as it arrives. Only its content can show whether it is complete."""
     data = msgspec.json.encode(body)
     lines = [
         f"POST {path} HTTP/1.0",  # the response is not chunked and ends with the connection
@@ -32,11 +46,11 @@ async def post_to_node(
         async with pool.connect(node) as stream:
             await stream.send("\r\n".join([*lines, "", ""]).encode() + data)
             status, rest = await _read_response_head(stream)
-            async with aclosing(_read_lines(stream, rest)) as response:
+            async with aclosing(_read_body(stream, rest)) as response:
                 if status != 200:
-                    raise _error_from_response(status, b"\n".join([line async for line in response]), node)
-                async for line in response:
-                    yield line
+                    raise _error_from_response(status, b"".join([chunk async for chunk in response]), node)
+                async for chunk in response:
+                    yield chunk
     except ConnectionError as error:
         raise Unavailable(f"lost connection to node {node.host} ({error}): try again") from None
 
@@ -52,16 +66,11 @@ async def _read_response_head(stream: TunnelStream) -> tuple[int, bytes]:
     return int(head.split()[1]), rest
 
 
-async def _read_lines(stream: TunnelStream, rest: bytes) -> AsyncGenerator[bytes, None]:
-    while True:
-        *lines, rest = rest.split(b"\n")
-        for line in lines:
-            yield line
-        if not (chunk := await stream.read()):
-            break
-        rest += chunk
-    if rest:
-        yield rest
+async def _read_body(stream: TunnelStream, received: bytes) -> AsyncGenerator[bytes, None]:
+    if received:
+        yield received
+    while chunk := await stream.read():
+        yield chunk
 
 
 def _error_from_response(status: int, body: bytes, node: NodeLocation) -> Exception:

@@ -93,6 +93,7 @@ class BackupOperations:
         self._init_locks = KeyedLocks()
         self._restore_locks = KeyedLocks()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
+        self.newest_snapshots: dict[str, str] = {}  # IDs by volume; only a hint, for files.py
         self.targets = BackupTargetStore(self.settings.root / "backups")
 
     async def back_up(self, name: str, ref: TargetRef, key: str = "", tag: str = "") -> ProgressMessages:
@@ -110,6 +111,7 @@ class BackupOperations:
                 async for message in messages:
                     self._set_progress(name, progress := progress.updated_from(message))
                     if result := message.get("aux"):
+                        self.newest_snapshots[name] = result["ID"]
                         attributes = {"target": target, "snapshot": result["ID"], "size": str(result["Size"])}
                         self.events.publish("volume", "backup", name, attributes)
                     yield message
@@ -252,6 +254,13 @@ class BackupOperations:
         await self._verify_repository(keyed, has_key=bool(key or target.key))
         return self.repository(self._mark_initialized(keyed))
 
+    async def open_known_repository(self, ref: TargetRef, key: str = "") -> BackupRepository:
+        """Like `open_repository`, but skip the verification if this node has used the target before."""
+        target = self._resolve_target(ref)
+        if target.initialized and target.key and not key:
+            return self.repository(target)
+        return await self.open_repository(ref, key)
+
     def repository(self, target: Target) -> BackupRepository:
         """Return the repository of a target that is known to work."""
         return BackupRepository(self._restic(target))
@@ -279,7 +288,7 @@ class BackupOperations:
         Raises Conflict if the destination volume exists, unless `set_aside` is true and the volume is not in use. Also raises
         Conflict if the choice of snapshot is ambiguous, with a message that extends the user's `command`.
         """
-        query = self._complete_query(name, parse_restore_point(at)._replace(node=node))
+        query = self.build_query(name, at, node)
         to = to or name
         if not set_aside and to in self.volumes.names():
             raise Conflict(
@@ -305,7 +314,7 @@ class BackupOperations:
                 f"volume {name} mounts another file system, so it cannot be replaced: restore with --to, and copy the files",
                 ("volume", name),
             )
-        query = self._complete_query(name, parse_restore_point(at)._replace(node=node))
+        query = self.build_query(name, at, node)
         repository = await self.open_repository(ref, key)
         return select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
 
@@ -323,6 +332,10 @@ class BackupOperations:
             async with aclosing(self.restore(name, ref, at=at, set_aside=True, operation=operation)) as messages:
                 async for message in messages:
                     yield message
+
+    def build_query(self, name: str, at: str, node: str) -> SnapshotQuery:
+        """Return the query with which this node selects a backup of a volume. Raises InvalidArgument."""
+        return self._complete_query(name, parse_restore_point(at)._replace(node=node))
 
     def _complete_query(self, name: str, query: SnapshotQuery) -> SnapshotQuery:
         return query._replace(lineage=self.volume_lineage(name), origins=(self.node_id(), self.cluster_tag))

@@ -41,6 +41,7 @@ from worker.storage.backups.subprocesses import (
 _EXIT_NO_REPOSITORY, _EXIT_LOCKED, _EXIT_WRONG_KEY = 10, 11, 12
 OPEN_TIMEOUT = 60  # seconds for a server to respond and for restic to derive the key
 MAX_OPEN_RETRIES = 3  # restic 0.18 and later would otherwise retry for 15 minutes
+_OUTPUT_CHUNK_SIZE = 64 << 10  # bytes
 _RETRY_NOTICE = re.compile(r"^.* returned error, retrying after \S+ ", re.MULTILINE)
 _OPEN_FAILURE = re.compile(r"is there a repository at|<config/\w*>\) returned error", re.IGNORECASE)
 # how restic's storage backends report a missing file or bucket
@@ -200,6 +201,24 @@ class ResticRunner:
             for directory in (self._root, self._root / "volumes")
             if directory.exists()
         ]
+
+    @asynccontextmanager
+    async def start(self, *arguments: str) -> AsyncIterator[AsyncGenerator[bytes, None]]:
+        """Start restic immediately, and yield its raw output, which raises ShoalError at its end if restic has failed.
+
+        restic waits while its output is not read, and is stopped when the block exits.
+        """
+
+        async def read_output() -> AsyncGenerator[bytes, None]:
+            async with self._spawn(*arguments) as (process, _):
+                assert process.stdout is not None
+                yield b""
+                while chunk := await process.stdout.read(_OUTPUT_CHUNK_SIZE):
+                    yield chunk
+
+        async with aclosing(read_output()) as output:
+            await anext(output)
+            yield output
 
     async def run(self, *arguments: str) -> bytes:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])
