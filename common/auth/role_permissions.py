@@ -35,13 +35,13 @@ previews                      change  -       see  -    /shoal/v1/cluster/previe
 preview groups                see     -       see  -    /shoal/v1/cluster/preview-groups
 references to resources       see     -       see  -    /shoal/v1/cluster/references
 cluster changes and status    see     -       see  -    /shoal/v1/cluster/watch /shoal/v1/cluster/status
-registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry
+registry repositories         change  -       see  -    /v2 /distribution /shoal/v1/registry /shoal/v1/cluster/old-builds
 web routes, certificates      see     -       see  -    /shoal/v1/cluster/web /shoal/v1/web
 nodes                         see     see     see  -    /nodes /info
 session and versions          see     see     see  see  /_ping /version /auth /dashboard/session
 metrics                       -       -       see  see  /metrics
 events and state of a node    -       -       see  -    /events /system /shoal/v1/checkup /shoal/v1/cluster/nodes
-images on nodes, and builds   build   -       see  -    /images /build /shoal/v1/build /shoal/v1/content
+images on nodes, and builds   build   -       see  -    /images /build /shoal/v1/build /shoal/v1/content /shoal/v1/images
 BuildKit, commits, Git sync   -       -       -    -    /commit /grpc /session /shoal/v1/repository
 plugins                       -       -       see  -    /plugins
 the swarm                     -       -       -    -    /swarm /shoal/v1/store-certificates

@@ -185,6 +185,8 @@ DELETE /shoal/v1/cluster/restores/{id}                                   manager
 GET    /shoal/v1/cluster/restores/{id}                                   managers
 GET    /shoal/v1/cluster/node-data/{id}                                  managers
 GET    /shoal/v1/cluster/nodes/{id}/absence                 view
+DELETE /shoal/v1/cluster/old-builds                                      managers
+GET    /shoal/v1/cluster/old-builds                         view         managers
 GET    /shoal/v1/cluster/pins                        deploy view         managers
 POST   /shoal/v1/cluster/pins                                            managers
 POST   /shoal/v1/cluster/pins/{name}                                     managers
@@ -283,6 +285,7 @@ GET    /shoal/v1/directories                                             tunnel
 GET    /shoal/v1/directories/nodes
 GET    /shoal/v1/file-stamp
 GET    /shoal/v1/image-presence                                          tunnel
+POST   /shoal/v1/images/prune
 POST   /shoal/v1/imports/advance
 POST   /shoal/v1/imports/advance-local                                   tunnel
 GET    /shoal/v1/imports/env-files

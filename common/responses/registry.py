@@ -87,3 +87,23 @@ class RegistryLoginJson(TypedDict):
 
     ID: str
     Registry: str
+
+
+class EndedRollbacksJson(TypedDict):
+    Stack: str
+    Revisions: list[int]
+
+
+class OldBuildsJson(TypedDict):
+    """Describes the response of GET and DELETE /cluster/old-builds. `Digests` are those of the images' manifests."""
+
+    Digests: list[str]
+    RegistrySize: int
+    EndedRollbacks: list[EndedRollbacksJson]
+
+
+class PrunedImagesJson(TypedDict):
+    """Describes the response of POST /shoal/v1/images/prune, which has the form of Docker's."""
+
+    ImagesDeleted: list[dict[str, str]] | None
+    SpaceReclaimed: int

@@ -18,6 +18,7 @@ from manager.api.cluster.ok_to_stop import NodeOkToStopApi
 from manager.api.cluster.swarm import SwarmApi
 from manager.api.data_path.encryption import EncryptionApi
 from manager.api.images.image_builds import ImageBuildsApi
+from manager.api.images.old_builds import OldBuildsApi
 from manager.api.images.registry import RegistryApi
 from manager.api.images.repository_owner import RepositoryOwnerApi
 from manager.api.logs.logs import LogsApi
@@ -85,6 +86,7 @@ def routes(context: Context) -> list[web.RouteDef]:
         NetworksApi,
         NetworkAttachmentsApi,
         RegistryApi,
+        OldBuildsApi,
         LogsApi,
         EventsApi,
         NodeCertificateApi,

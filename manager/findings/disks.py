@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from common.development import OLD_BUILDS_COMMAND
 from common.model import Node, Service, Task, VolumePlacement
 from common.protocol.checkup import ERROR, WARNING
 from manager.findings.finding import Finding, Kind
@@ -13,7 +14,6 @@ from manager.store.base import StoreView
 
 _PRESSURE_TEXT = "this node is under disk pressure: its disk is nearly full, so new tasks prefer other nodes"
 _FULL_TEXT = "a disk of this node is full: it has no free space or no free inodes, so writes fail"
-_REMEDY = "on that node, check usage with `shoal system df`, and remove unused data with `shoal system prune -a`"
 READ_ONLY_REMEDY = "find the cause in `dmesg` on that node, and repair its file system or reboot it"
 
 
@@ -25,9 +25,9 @@ def disk_findings(node: Node) -> Iterator[Finding]:
         )
         yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), text, READ_ONLY_REMEDY)
     elif node.description.disk_full:
-        yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), _FULL_TEXT, _REMEDY)
+        yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), _FULL_TEXT, _suggest_freeing_space(node))
     elif node.description.disk_pressure:
-        yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), _PRESSURE_TEXT, _REMEDY)
+        yield Finding(Kind.DISK_PRESSURE, ERROR, node_name(node), _PRESSURE_TEXT, _suggest_freeing_space(node))
 
 
 def full_disk_findings(view: StoreView, subjects: Iterable[object]) -> Iterator[Finding]:
@@ -39,7 +39,12 @@ def full_disk_findings(view: StoreView, subjects: Iterable[object]) -> Iterator[
 def low_disk_notices(view: StoreView, subjects: Iterable[object]) -> Iterator[Finding]:
     for node in _list_used_nodes(view, subjects):
         if node.description.disk_pressure and not node.description.disk_full:
-            yield Finding(Kind.DISK_PRESSURE, WARNING, node_name(node), _PRESSURE_TEXT, _REMEDY)
+            yield Finding(Kind.DISK_PRESSURE, WARNING, node_name(node), _PRESSURE_TEXT, _suggest_freeing_space(node))
+
+
+def _suggest_freeing_space(node: Node) -> str:
+    command = f"{OLD_BUILDS_COMMAND} -a" if node.description.is_development else "shoal system prune -a"
+    return f"on that node, check usage with `shoal system df`, and remove unused data with `{command}`"
 
 
 def _list_used_nodes(view: StoreView, subjects: Iterable[object]) -> list[Node]:

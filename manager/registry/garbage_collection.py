@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
 
 from common.model import RegistryBlob, RegistryManifest, RegistryTag, Stack
@@ -40,11 +40,7 @@ def collect_garbage(view: StoreView, request: CollectGarbage) -> tuple[Sequence[
         dropped = {blob.id for blob in idle}
         changes = [change for change in changes if change.object.id not in dropped]
     changes += map(DeleteObject, idle)
-    freed = _freed_bytes(
-        view,
-        {object.id: (object.content, object.size) for object in idle}
-        | {object.id: (object.content, object.size) for object in unreachable},
-    )
+    freed = measure_freed_bytes(view, changes)
     return changes, GarbageCollectionResult(manifests=len(unreachable), blobs=len(idle), size=freed)
 
 
@@ -74,12 +70,12 @@ def has_needed_successor(view: StoreView, manifest: RegistryManifest) -> bool:
     )
 
 
-def delete_manifest_and_blobs(view: StoreView, manifest: RegistryManifest) -> Iterator[Change]:
-    """Delete a manifest, its tags and the blobs that only it references, without a grace period.
+def delete_manifests_and_blobs(view: StoreView, *manifests: RegistryManifest) -> Iterator[Change]:
+    """Delete manifests, their tags and the blobs that only they reference, without a grace period.
 
     A concurrent push that relied on one of the blobs gets MANIFEST_BLOB_UNKNOWN, and uploads it again.
     """
-    for change in delete_manifests(view, manifest):
+    for change in delete_manifests(view, *manifests):
         yield DeleteObject(change.object)
 
 
@@ -133,8 +129,12 @@ def _root_manifests(view: StoreView) -> Iterator[RegistryManifest]:
             yield from view.find(RegistryManifest, "digest", digest)
 
 
-def _freed_bytes(view: StoreView, deleted: Mapping[str, tuple[str, int]]) -> int:
-    """Return the number of bytes freed by deleting the objects in `deleted`, which maps each ID to (content, size)."""
+def measure_freed_bytes(view: StoreView, changes: Iterable[Change]) -> int:
+    """Return the number of bytes that each replica frees when the changes delete their manifests and blobs."""
+    objects = (change.object for change in changes if isinstance(change, DeleteObject))
+    deleted = {
+        each.id: (each.content, each.size) for each in objects if isinstance(each, RegistryBlob | RegistryManifest)
+    }
     return sum(
         size for content, size in set(deleted.values()) if registry_content_references(view, content) <= deleted.keys()
     )

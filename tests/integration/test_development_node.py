@@ -1,4 +1,4 @@
-"""Tests the ports, the firewall rules and the cluster membership of a real development node."""
+"""Tests the ports, the firewall rules, the pruning and the cluster membership of a real development node."""
 
 import subprocess
 import sys
@@ -88,6 +88,64 @@ def test_development_node_holds_only_the_ports_that_projects_declare(tmp_path: P
         remaining = prune_and_list_registry()
         assert "app-web" not in remaining
         assert "copy" in remaining
+
+
+def test_prune_of_old_builds_keeps_those_in_use_and_the_target_of_a_rollback(tmp_path: Path) -> None:
+    (tmp_path / "Dockerfile").write_text(DOCKERFILE + "COPY release /\n")
+    compose_file = tmp_path / "compose.yaml"
+    with daemon("--dev", *DEFAULT_REGISTRY) as shoald:
+
+        def shoal(*arguments: str) -> str:
+            result = shoald.shoal(*arguments)
+            assert result.returncode == 0, result.stderr
+            return result.stdout + result.stderr
+
+        def deploy(release: str, command: str = "httpd -f -h /") -> str:
+            """Return the ID of the built image."""
+            (tmp_path / "release").write_text(release)
+            compose_file.write_text(
+                f"name: app\nservices: {{web: {{build: ., ports: ['8080:80'], command: '{command}'}}}}"
+            )
+            result = shoald.shoal("up", "-f", str(compose_file), "--wait")
+            assert (result.returncode == 0) == (command != "false"), result.stderr
+            return shoal("image", "inspect", "--format", "{{.Id}}", "app-web").strip()
+
+        def list_images() -> set[str]:
+            return set(shoal("images", "--all", "--quiet", "--no-trunc").split())
+
+        shoald.docker("load", "--input", str(busybox_archive()))
+        builds = {release: deploy(release) for release in ("old", "tagged", "running", "good")}
+        builds |= {release: deploy(release, "false") for release in ("broken", "previous", "current")}
+        shoal("tag", builds["tagged"], "mine")
+        shoal("run", "--detach", builds["running"])
+
+        assert "Older revisions keep 4 builds, which `shoal system prune --old-builds`" in shoal("system", "df")
+        assert "--old-builds" in shoal("system", "prune", "--all", "--force")
+        assert set(builds.values()) <= list_images()
+
+        pruned = shoal("system", "prune", "--old-builds", "--force")
+        assert "stack app can no longer roll back to revisions 1, 2, 3, 5\n" in pruned
+        remaining = {release for release, id in builds.items() if id in list_images()}
+        assert remaining == {"tagged", "running", "good", "previous", "current"}
+        assert "--old-builds" not in shoal("system", "df")
+        assert "no longer" not in shoal("system", "prune", "--old-builds", "--force")
+
+        assert "was deleted from the registry" in shoald.shoal("rollback", "--to", "1", "app").stderr
+        shoal("rollback", "app")
+        until(lambda: fetch(shoald, "http://127.0.0.1:8080/release") == "good", "the last good release serves")
+        shoald.docker("load", "--input", str(busybox_archive()))  # `--all` has removed it
+        deploy("old")
+        until(lambda: fetch(shoald, "http://127.0.0.1:8080/release") == "old", "the deleted release is built again")
+
+
+def test_server_rejects_a_prune_of_old_builds_before_it_deletes_anything() -> None:
+    with daemon() as shoald:
+        shoald.docker("network", "create", "unused")
+        refused = shoald.shoal("system", "prune", "--old-builds", "--force")
+
+        assert refused.returncode != 0
+        assert "only a development node deletes old builds" in refused.stderr
+        assert "unused" in shoald.shoal("network", "ls").stdout
 
 
 def test_dev_is_refused_while_the_cluster_has_another_node(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from common.development import FREE_SPACE_HINT
 from common.disk_settings import MIN_FREE_INODES, DiskAmount, parse_build_memory, parse_disk_amount
 from common.errors import NoSpace, ShoalError, Unavailable
 from common.settings import DaemonSettings
@@ -21,7 +22,7 @@ MIN_FREE_MEMORY = DiskAmount(percentage=5, size=256 << 20)
 RECLAIM_FACTOR = 2  # unused build cache is evicted below this multiple of min-free-disk
 # A build that starts with less than a minimum may use a tenth of what is left, so that a cached or small build can still deploy a fix.
 _KEPT_SHARE = 0.9
-_DISK_REMEDY = "free space on the node (see `shoal system df`), or make the build write less"
+_DISK_REMEDY = f"free space on the node ({FREE_SPACE_HINT}), or make the build write less"
 
 
 class ResourceLevels(NamedTuple):

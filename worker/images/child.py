@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from common.development import FREE_SPACE_HINT
 from common.errors import InvalidArgument, ShoalError
 from worker.images import archive_split, containerpath
 from worker.images.frames import SparseFrameEncoder, decode_sparse_frames
@@ -188,7 +189,7 @@ def _error_message(error: OSError) -> str:
             f"cannot write {error.filename!r}: the container's root file system or the mount at that path is read-only"
         )
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return "no space left on device: remove unused data with `shoal system prune`"
+        return f"no space left on device: remove unused data with `shoal system prune` ({FREE_SPACE_HINT})"
     return f"{error.strerror or error}: {error.filename}" if error.filename else str(error)
 
 

@@ -23,6 +23,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from common.development import FREE_SPACE_HINT
 from common.errors import NoSpace, ShoalError
 from common.host.child_process import kill_process
 from common.host.process_activity import watch_process_activity
@@ -112,7 +113,7 @@ def translate_disk_full(subject: str) -> Iterator[None]:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise NoSpace(
-                f"no space left on device for {subject}: remove unused data with `shoal system prune`"
+                f"no space left on device for {subject}: remove unused data with `shoal system prune` ({FREE_SPACE_HINT})"
             ) from None
         raise
 

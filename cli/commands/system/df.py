@@ -9,6 +9,7 @@ import click
 from cli.commands.container.ls import container_list_columns as container_columns
 from cli.commands.image.ls import image_list_columns as image_columns
 from cli.commands.image.ls import image_rows
+from cli.commands.system.old_builds import suggest_deleting_old_builds
 from cli.commands.volume.manage import COLUMNS as VOLUME_COLUMNS
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option
@@ -27,6 +28,8 @@ def df(session: CliSession, form: str, verbose: bool) -> None:
         _print_verbose(usage)
     else:
         print_list(summarize_disk_usage(usage), _COLUMNS, list(_COLUMNS), form=form, raw=_raw_summary)
+    if not form:
+        suggest_deleting_old_builds(session.client)
 
 
 _COLUMNS: Columns = {

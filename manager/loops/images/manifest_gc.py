@@ -15,7 +15,7 @@ from common.model.image_collection import ImageRetentionPolicy
 from common.model.registry import repository_object_id
 from common.project_paths import files_repository, is_files_repository
 from manager.loops.base import Requeue
-from manager.registry.garbage_collection import delete_manifest_and_blobs, has_needed_successor, is_manifest_needed
+from manager.registry.garbage_collection import delete_manifests_and_blobs, has_needed_successor, is_manifest_needed
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 from manager.store.resource_keys import (
     IMAGE_DIGEST_PREFIX,
@@ -80,7 +80,7 @@ class ManifestGarbageCollector:
         expiry = self._policy.expiry(state, is_replaced=is_replaced, is_latest_build=is_latest_build)
         if expiry is None:
             return []
-        return [Requeue(key, expiry)] if view.now < expiry else [*delete_manifest_and_blobs(view, manifest)]
+        return [Requeue(key, expiry)] if view.now < expiry else [*delete_manifests_and_blobs(view, manifest)]
 
 
 def _manifest_change_keys(manifest: RegistryManifest, *, is_deleted: bool) -> list[str]:

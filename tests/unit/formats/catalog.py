@@ -124,6 +124,7 @@ import worker.api.containers.archive
 import worker.api.containers.containers
 import worker.api.containers.execs
 import worker.api.dashboard
+import worker.api.images.images
 import worker.api.networks.networks
 import worker.api.tunnel.listing
 import worker.api.volumes
@@ -446,6 +447,7 @@ API: dict[str, Any] = {
     "build event": worker.builder.base.BuildEvent,
     "registry credentials header": worker.images.distribution.credentials.RegistryCredentials,
     "network inspect response": common.model.network.NetworkInspect,
+    "image prune request": worker.api.images.images._PruneByDigestRequest,
     "network connect request": worker.api.networks.networks.NetworkConnectRequest,
     "network disconnect request": worker.api.networks.networks.NetworkDisconnectRequest,
     "network prune response": worker.api.networks.networks._PruneResponse,

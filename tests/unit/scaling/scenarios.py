@@ -179,6 +179,7 @@ _PARSED_ONLY = {
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
     *("StartServicesRequest", "StopServicesRequest", "StackRemovalRequest", "BeginRestoreRequest"),
     "DeployCommitRequest",
+    "_PruneByDigestRequest",
     "ComposeImport",
 }
 # Lists that another check limits further than the parser does.

@@ -15,6 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
+from common.development import OLD_BUILDS_COMMAND
 from common.fs import inotify
 from common.host import kernel_limits, requirements
 from common.identity import NodeIdentity
@@ -69,7 +70,8 @@ def check_membership(context: NodeCheckContext) -> Iterator[DoctorFinding]:
 def check_disk(context: NodeCheckContext) -> Iterator[DoctorFinding]:
     devices = {directory.stat().st_dev: directory for directory in (context.settings.state, context.settings.root)}
     for directory in devices.values():
-        yield from check_free_space(directory, measure_root_filesystem(directory))
+        stats = measure_root_filesystem(directory)
+        yield from check_free_space(directory, stats, is_development=context.settings.dev)
     yield from check_volume_pool(VolumePoolLayout(context.settings.root))
 
 
@@ -87,8 +89,11 @@ def check_volume_pool(pool: VolumePoolLayout) -> Iterator[DoctorFinding]:
         yield DoctorFinding(level=WARNING, topic="disk", text=text, next="see `journalctl -u shoald` for the cause")
 
 
-def check_free_space(directory: Path, stats: os.statvfs_result) -> Iterator[DoctorFinding]:
-    step = "check usage with `shoal system df`, and remove unused data with `shoal system prune`"
+def check_free_space(
+    directory: Path, stats: os.statvfs_result, *, is_development: bool = False
+) -> Iterator[DoctorFinding]:
+    command = OLD_BUILDS_COMMAND if is_development else "shoal system prune"
+    step = f"check usage with `shoal system df`, and remove unused data with `{command}`"
     kinds = (("space", stats.f_bavail, stats.f_blocks), ("inodes", stats.f_favail, stats.f_files))
     for resource, free, total in kinds:  # some file systems report no inodes
         if free < total * _MIN_FREE_DISK_RATIO:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 
+import msgspec
 from aiohttp import web
 
 from common.api import http
 from common.api.filters import QueryFilters
+from common.development import PRUNE_BY_DIGEST_PATH
 from common.errors import InvalidArgument, Unavailable
 from common.masking import mask_credentials
 from common.model.container import ContainerConfig
@@ -57,6 +59,7 @@ def routes(
         web.post("/images/load", transfer.load),
         web.post("/images/create", transfer.create),
         web.post("/images/prune", handlers.prune),
+        web.post(PRUNE_BY_DIGEST_PATH, handlers.prune_by_digest),
         web.get("/images/{name:.+}/json", handlers.inspect),
         web.get("/images/{name:.+}/history", handlers.history),
         web.get("/images/{name:.+}/attestations", handlers.attestations),
@@ -64,6 +67,10 @@ def routes(
         web.post("/images/{name:.+}/tag", handlers.tag),
         web.delete("/images/{name:.+}", handlers.remove),
     ]
+
+
+class _PruneByDigestRequest(msgspec.Struct, frozen=True, rename="pascal"):
+    digests: list[str]
 
 
 class _ImageEndpoints:
@@ -159,6 +166,22 @@ class _ImageEndpoints:
         if explanations := self._explain_kept_images(needed):
             report["ImagesKept"] = explanations
         return http.json_response(report)
+
+    async def prune_by_digest(self, request: web.Request) -> web.Response:
+        """Remove the images with these manifest digests, even if a rollback needs them. The user's own and services' images stay."""
+        digests = set((await http.read_json(request, _PruneByDigestRequest)).digests)
+        catalog = self._images.components.catalog
+        candidates = []
+        for stored in catalog:
+            own_digests = {reference.digest for reference in catalog.references(stored.id) if reference.digest}
+            if stored.record.collection and own_digests and own_digests <= digests:
+                candidates.append(stored)
+
+        needed = await self._cluster_references.fetch_needs(candidates, ignore_pinned_tags=True)
+        kept = {id for id, need in needed.items() if need.reason is ImageNeed.SERVICE}
+        outcome = await self._images.removal.prune(iter(candidates), needed=kept)
+        self._events.publish("image", "prune", "", {"reclaimed": str(outcome.space)})
+        return http.json_response({"ImagesDeleted": outcome.items or None, "SpaceReclaimed": outcome.space})
 
     def _explain_kept_images(self, needed: Mapping[str, NeededImage]) -> Sequence[dict[str, str]]:
         """Return why each of the cluster's images has survived a prune, unless a running container makes that obvious."""

@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from common.development import FREE_SPACE_HINT
 from common.errors import Conflict, InvalidArgument, NoSpace, TooLarge
 from common.fs.file_tree import DIGEST_SIZE, TREE_FILE_TYPES, FileChanged, TreeEntry, read_verified
 from common.protocol.content_transfer import (
@@ -193,7 +194,7 @@ def check_space(needed: int, available: int) -> None:
     if needed > available:
         raise NoSpace(
             f"no space left on the node for {format_binary_size(needed)} of files: {format_binary_size(available)} "
-            "is available above min-free-disk. Free space (see `shoal system df`), or send fewer files"
+            f"is available above min-free-disk. Free space ({FREE_SPACE_HINT}), or send fewer files"
         )
 
 
