@@ -73,6 +73,7 @@ class RegistryBlob(Object, frozen=True, kw_only=True):
     """Stores a blob of a repository under the digest it was pushed with.
 
     If nothing references the blob, it is garbage collected a grace period after `idle_since`.
+    `is_cached` means that a pull-through cache can fetch it from its upstream.
     """
 
     repository: str
@@ -80,6 +81,7 @@ class RegistryBlob(Object, frozen=True, kw_only=True):
     content: str
     size: int
     idle_since: datetime = EPOCH
+    is_cached: bool = False
 
 
 class RegistryContent(Object, frozen=True, kw_only=True):

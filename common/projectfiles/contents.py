@@ -50,7 +50,7 @@ class PathSource(NamedTuple):
     """Describes a path to decide on. `location` is where it is on this machine, and `where` is its key in the compose file.
 
     `nested` maps the relative paths inside it that have their own volumes to their mount points. `unmounted` lists those that no
-    service sees, which are neither sent nor deleted.
+    service sees, which are neither sent nor deleted. `is_image_lost` means that the registry lacks the deployed image.
     """
 
     path: str
@@ -62,6 +62,7 @@ class PathSource(NamedTuple):
     volume: str
     cache_directory: str = ""
     unmounted: Collection[str] = ()
+    is_image_lost: bool = False
 
 
 class PathContent(NamedTuple):
@@ -93,7 +94,8 @@ def choose_volume_content(source: PathSource) -> PathContent:
     """Return the content of a path that becomes a volume. Blocking. Raises ComposeError."""
     deployed = source.deployed
     unchanged = PathContent(image=deployed.image, kind=deployed.kind or DATA_PATH, policy=deployed.policy or AUTOMATIC)
-    if source.policy in (DATA, SEED) and source.policy == deployed.policy:
+    restores_image = source.is_image_lost and os.path.exists(source.location)  # no task starts without it
+    if source.policy in (DATA, SEED) and source.policy == deployed.policy and not restores_image:
         return unchanged
     if source.policy == DATA:
         return PathContent(listing=_empty_file(source.location), policy=DATA)

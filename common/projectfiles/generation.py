@@ -105,7 +105,7 @@ class GenerationPlanner:
     def choose_image(self, source: PathSource, content: PathContent, listing: Listing) -> str:
         digest = listing_digest(listing)
         is_changed = self._image_name(source, digest) != source.deployed.image
-        is_stored = not source.deployed.image or self._is_stored(source.deployed.image)
+        is_stored = not source.deployed.image or self.is_stored(source.deployed.image)
         if is_stored and not is_changed:
             return source.deployed.image
 
@@ -248,7 +248,7 @@ class GenerationPlanner:
     def _needs_comparison(self, source: PathSource, content: PathContent) -> bool:
         if content.policy in (DATA, SEED):
             return False
-        return source.path in self.deployed.volumes or self._is_stored(source.deployed.image)
+        return source.path in self.deployed.volumes or self.is_stored(source.deployed.image)
 
     def _compare(self, source: PathSource, files: NextFiles) -> Comparison:
         """Compare the files, and again if this checkout may have delivered some under its ID from before 0.6.0."""
@@ -289,7 +289,7 @@ class GenerationPlanner:
             combination=combination if combined_digest else {},
             deployed_image=source.deployed.image,
             is_changed=image != source.deployed.image,
-            needs_upload=not self._is_stored(image),
+            needs_upload=not self.is_stored(image),
         )
         self.deliveries.append(delivery)
         return image
@@ -303,7 +303,7 @@ class GenerationPlanner:
         empty = (listing_digest(with_mount_points({CONTENT_NAME: root}, source.nested)) for root in roots)
         return source.deployed.policy != DATA and not image.endswith(tuple(empty))
 
-    def _is_stored(self, image: str) -> bool:
+    def is_stored(self, image: str) -> bool:
         return bool(image) and _tag(image) in self.deployed.tags
 
     def _image_name(self, source: PathSource, digest: str) -> str:

@@ -363,16 +363,18 @@ class _MountPlanner:
         """Decide on the path's content once, and record its delivery."""
         if path in self._contents:
             return self._contents[path]
+        deployed = self._find_last_content(path, is_volume=is_volume)
         source = PathSource(
             path=path,
             location=self._find_location(path),
             where=where,
             policy=self._paths.settings.get(path, {}).get("content") or AUTOMATIC,
             nested=self._find_mount_points(path),
-            deployed=self._find_last_content(path, is_volume=is_volume),
+            deployed=deployed,
             volume=self._volume_name(path),
             cache_directory=self._cache_directory,
             unmounted=self._find_unmounted_entries(path),
+            is_image_lost=bool(deployed.image) and not self._generations.is_stored(deployed.image),
         )
         content = choose_volume_content(source) if is_volume else choose_read_only_content(source)
         content = self._with_image(source, content, is_volume=is_volume)

@@ -21,6 +21,12 @@ from common.protocol.registry_api import (
     RegistryDeleteResult,
     StoredBlobsReport,
 )
+from manager.registry.lost_content import (
+    find_claimed_blob,
+    find_claimed_manifest,
+    find_dependent_records,
+    is_content_lost,
+)
 from manager.registry.queries import repository_exists
 from manager.state.lookup import node_name
 from manager.store import base
@@ -42,7 +48,8 @@ def mount_blob(view: StoreView, request: MountBlob) -> tuple[Sequence[Change], B
     blobs = view.find(RegistryBlob, "digest", request.digest)
     matches = [blob for blob in blobs if not is_files_repository(blob.repository)]
     source = next((blob for blob in matches if request.source in ("", blob.repository)), None)
-    if source is None:
+    content = view.get(RegistryContent, source.content) if source else None
+    if source is None or content is None or is_content_lost(view, content):
         return [], None
     blob = Blob(digest=source.digest, size=source.size, content=source.content)
     return [*_link_blob(view, request.repository, blob)], blob
@@ -55,7 +62,7 @@ def put_manifest(view: StoreView, request: PutManifest) -> tuple[Sequence[Change
     manifest, repository = request.manifest, request.repository
     changes: list[Change] = []
     for blob in request.blobs if request.allow_missing else ():
-        changes += _link_blob(view, repository, blob)  # it needs replicas only once a node has fetched it
+        changes += _link_blob(view, repository, blob, is_cached=True)  # it needs replicas only once it is fetched
     changes += record_blob_holder(view, request.node_id, [Blob(digest=manifest.content_digest, size=manifest.size)])
     changes += _put_manifest(view, request)
     for name in request.tags:
@@ -127,6 +134,17 @@ def delete_manifests(view: StoreView, *manifests: RegistryManifest) -> Iterator[
             yield PutObject(replace(blob, idle_since=view.now))
 
 
+def delete_lost_content(view: StoreView, *contents: RegistryContent) -> Iterator[Change]:
+    """Delete content that no node holds, with the blobs, manifests and tags that need it (manager/registry/lost_content.py)."""
+    blobs, manifests = find_dependent_records(view, [content.id for content in contents])
+    blob_ids = {blob.id for blob in blobs}
+    yield from map(base.DeleteObject, contents)
+    yield from map(base.DeleteObject, blobs)
+    for change in delete_manifests(view, *manifests):
+        if not (isinstance(change.object, RegistryBlob) and change.object.id in blob_ids):
+            yield change
+
+
 def _delete_blob(view: StoreView, id: str) -> tuple[Sequence[Change], RegistryDeleteResult]:
     blob = view.get(RegistryBlob, id)
     if blob is None:
@@ -137,7 +155,7 @@ def _delete_blob(view: StoreView, id: str) -> tuple[Sequence[Change], RegistryDe
     return [base.DeleteObject(blob)], RegistryDeleteResult(done=True, repository_exists=True)
 
 
-def _link_blob(view: StoreView, repository: str, blob: Blob) -> Iterator[Change]:
+def _link_blob(view: StoreView, repository: str, blob: Blob, *, is_cached: bool = False) -> Iterator[Change]:
     """Add a blob to the repository, or restart its grace period if it is already there but unreferenced."""
     id = repository_object_id(repository, blob.digest)
     record = view.get(RegistryBlob, id)
@@ -145,9 +163,9 @@ def _link_blob(view: StoreView, repository: str, blob: Blob) -> Iterator[Change]
         record = RegistryBlob(
             id=id, repository=repository, digest=blob.digest, content=blob.content_digest, size=blob.size
         )
-    elif view.find(RegistryManifest, "names", id):
+    elif view.find(RegistryManifest, "names", id) and (record.is_cached or not is_cached):
         return
-    yield PutObject(replace(record, idle_since=view.now))
+    yield PutObject(replace(record, idle_since=view.now, is_cached=record.is_cached or is_cached))
 
 
 def _put_manifest(view: StoreView, request: PutManifest) -> Iterator[Change]:
@@ -184,8 +202,8 @@ def _is_collectible(request: PutManifest, existing: RegistryManifest | None) -> 
 
 def _missing_references(view: StoreView, request: PutManifest) -> Iterator[str]:
     for blob in request.blobs:
-        if view.get(RegistryBlob, repository_object_id(request.repository, blob.digest)) is None:
+        if find_claimed_blob(view, request.repository, blob.digest) is None:
             yield blob.digest
     for digest in request.children:
-        if view.get(RegistryManifest, repository_object_id(request.repository, digest)) is None:
+        if find_claimed_manifest(view, request.repository, digest) is None:
             yield digest

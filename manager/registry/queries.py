@@ -19,6 +19,7 @@ from common.protocol.registry_api import (
     RegistryListRequest,
     RegistryNameList,
 )
+from manager.registry.lost_content import find_claimed_blob, find_claimed_manifest, is_manifest_lost
 from manager.store.base import StoreView
 
 REFERRERS_PAGE_SIZE = 200
@@ -31,7 +32,7 @@ def find_manifest(view: StoreView, request: FindManifest) -> FoundManifest:
 
     tag = view.get(RegistryTag, tag_id(request.repository, request.reference))
     digest = tag.digest if tag is not None else request.reference
-    manifest = view.get(RegistryManifest, repository_object_id(request.repository, digest))
+    manifest = find_claimed_manifest(view, request.repository, digest)
     if manifest is None:
         return FoundManifest(repository_exists=repository_exists(view, request.repository))
     at = (tag or manifest).updated_at
@@ -48,7 +49,7 @@ def find_manifest(view: StoreView, request: FindManifest) -> FoundManifest:
 
 
 def find_blob(view: StoreView, request: FindBlob) -> FoundBlob:
-    blob = view.get(RegistryBlob, repository_object_id(request.repository, request.digest))
+    blob = find_claimed_blob(view, request.repository, request.digest)
     if blob is None:
         return FoundBlob(repository_exists=repository_exists(view, request.repository))
     return FoundBlob(repository_exists=True, blob=Blob(digest=blob.digest, size=blob.size, content=blob.content))
@@ -93,6 +94,7 @@ def _paginate(names: Iterable[str], request: RegistryListRequest) -> RegistryNam
 
 def find_referrers(view: StoreView, request: FindReferrers) -> Referrers:
     referrers = view.find(RegistryManifest, "subject", repository_object_id(request.repository, request.subject))
+    referrers = [manifest for manifest in referrers if not is_manifest_lost(view, manifest)]
     matches = sorted(
         (m for m in referrers if request.artifact_type in ("", m.artifact_type) and m.digest > request.last),
         key=lambda manifest: manifest.digest,

@@ -2,6 +2,7 @@
 
 The configured number of nodes is chosen by rendezvous hashing, so every manager computes the same result. An existing holder
 keeps the content until enough other nodes have it. Drained nodes do not count, so their content is copied before they are removed.
+Content without a holder is assigned too, because a node may still have its image (manager/registry/lost_content.py).
 """
 
 from __future__ import annotations
@@ -72,8 +73,6 @@ def _desired_holders(view: StoreView, content: RegistryContent) -> list[str]:
         )[:replicas]
         return sorted(selected)
     holders = [id for id in content.holders if view.get(Node, id) is not None]
-    if not holders:  # there is no source to replicate from
-        return []
     candidates = [node for node in view.all(Node) if can_store_registry_blobs(node) and node.id not in holders]
     candidates.sort(
         key=lambda node: (

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from examples.lab.hosts import Host
+from tests.harness.images import layer
 from tests.harness.lab import ClusterLab, call_host_api
 from tests.harness.lab import lab as make
 from tests.harness.wait import until
@@ -91,3 +92,40 @@ def test_registry_gc_deletes_removed_images_on_all_hosts(lab: ClusterLab) -> Non
     manager.shoal("registry", "gc", "-f", "--untagged")
     until(lambda: registry_usage(manager)["blobs"] == 0, "the registry is empty")
     assert pusher.shoal("registry", "ls", "-q").split() == []
+
+
+def test_images_of_a_removed_host_return_from_a_local_image_or_with_a_push() -> None:
+    with make(managers=1, workers=2) as hosts:
+        manager, removed, survivor = hosts.hosts
+        manager.shoal("registry", "update", "--copies", "1")
+        for tag in ("pulled", "lost"):
+            _push_unique_image(removed, tag)
+        survivor.docker("pull", f"{REPOSITORY}:pulled")
+        removed.kill()
+        assert _is_claimed(manager, "lost")
+
+        manager.docker("node", "rm", "--force", removed.name)
+        manager.shoal("registry", "update", "--copies", "2")
+        assert not _is_claimed(manager, "lost")
+        until(lambda: _is_claimed(manager, "pulled"), "the survivor's image has restored the blobs", timeout=60)
+
+        _push_unique_image(survivor, "lost")
+        manager.shoal("registry", "gc", "-f", "--untagged")  # the first image had another creation time
+        names = {manager.name, survivor.name}
+        until(lambda: _is_fully_replicated_on(manager, names), "both hosts store all blobs", timeout=60)
+        survivor.kill()
+        for tag in ("pulled", "lost"):
+            assert "Status: Downloaded newer image" in manager.docker("pull", f"{REPOSITORY}:{tag}")
+
+
+def _push_unique_image(host: Host, tag: str) -> None:
+    """Push an image whose layer depends only on the tag."""
+    archive = host.folder / f"{tag}.tar"
+    archive.write_bytes(layer({tag: tag.encode()}))
+    host.docker("import", str(archive), f"{REPOSITORY}:{tag}")
+    host.docker("push", f"{REPOSITORY}:{tag}")
+
+
+def _is_claimed(host: Host, tag: str) -> bool:
+    url = f"http://localhost:5000/v2/team/app/manifests/{tag}"
+    return host.run("curl", "--silent", "--head", "--output", "/dev/null", "--write-out", "%{http_code}", url) == "200"

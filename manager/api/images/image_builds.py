@@ -17,6 +17,7 @@ from common.model.registry import MAX_BUILD_FIELD_LENGTH, MAX_BUILDS_PER_IMAGE, 
 from common.responses.builds import ImageBuildJson, ImageBuildsJson
 from common.text.image_reference import parse_reference
 from manager.api.base import Endpoints
+from manager.registry.lost_content import find_claimed_manifest, is_manifest_lost
 from manager.state.scoped_view import view_for_caller
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement import check_stack_access
@@ -38,7 +39,8 @@ class ImageBuildsApi(Endpoints):
         view = self._context.view
         check_managers_support(view, BUILD_RECORDS, "build records")
 
-        manifests = view.find(RegistryManifest, "repository", image.path)
+        stored = view.find(RegistryManifest, "repository", image.path)
+        manifests = [each for each in stored if not is_manifest_lost(view, each)]
         builds = [(build, each.digest) for each in manifests for build in each.builds if build.tag == image.tag]
         builds.sort(key=lambda entry: entry[0].at, reverse=True)
         deployed = [
@@ -46,7 +48,7 @@ class ImageBuildsApi(Endpoints):
         ]
 
         tag = view.get(RegistryTag, tag_id(image.path, image.tag))
-        latest = tag.digest if tag else ""
+        latest = tag.digest if tag and find_claimed_manifest(view, image.path, tag.digest) else ""
         response: ImageBuildsJson = {
             "Latest": latest,
             "Published": any(each.digest == latest and each.collection is None for each in manifests),

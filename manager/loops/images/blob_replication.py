@@ -1,6 +1,7 @@
 """Keeps each registry blob on the configured number of nodes, and deletes unreferenced blobs.
 
 Blobs on a node that is down are replicated elsewhere after a grace period. manager/registry/replication.py selects the nodes.
+Content that stays without a holder is deleted (manager/registry/lost_content.py).
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ from collections.abc import Iterable
 from common.model import Cluster, Node, RegistryBlob, RegistryContent, RegistryManifest
 from manager.loops.base import Requeue
 from manager.registry.garbage_collection import BLOB_GRACE_PERIOD, is_unreferenced
+from manager.registry.lost_content import SALVAGE_PERIOD
+from manager.registry.mutations import delete_lost_content
 from manager.registry.replication import (
     blob_replica_expiry,
     can_store_registry_blobs,
@@ -45,7 +48,8 @@ class BlobReplicationLoop:
         return ()
 
     def start(self, view: StoreView) -> Iterable[str]:
-        return (ALL_KEY, *(f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_registry_blobs(node)))
+        nodes = (f"{NODE_PREFIX}{node.id}" for node in view.all(Node) if not can_store_registry_blobs(node))
+        return (ALL_KEY, *nodes, *(content.id for content in view.all(RegistryContent) if not content.holders))
 
     def reconcile(self, view: StoreView, key: str) -> list[Change | Requeue]:
         if key in (ALL_KEY, PENDING_KEY):
@@ -54,7 +58,15 @@ class BlobReplicationLoop:
         if key.startswith(NODE_PREFIX):
             return _reconcile_node(view, key)
         content = view.get(RegistryContent, key)
-        return [*reconcile_blob_replicas(view, content)] if content is not None else []
+        return _reconcile_content(view, content) if content is not None else []
+
+
+def _reconcile_content(view: StoreView, content: RegistryContent) -> list[Change | Requeue]:
+    changes: list[Change | Requeue] = [*reconcile_blob_replicas(view, content)]
+    if changes or content.holders:
+        return changes
+    due = content.updated_at + SALVAGE_PERIOD
+    return [Requeue(content.id, due)] if view.now < due else [*delete_lost_content(view, content)]
 
 
 def _reconcile_node(view: StoreView, key: str) -> list[Change | Requeue]:

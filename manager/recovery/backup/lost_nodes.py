@@ -14,17 +14,15 @@ from common.model import (
     Cluster,
     ClusterBackupStatus,
     Node,
-    RegistryBlob,
     RegistryContent,
-    RegistryManifest,
-    RegistryTag,
     Service,
     Task,
     VolumePlacement,
 )
-from common.model.registry import repository_object_id
 from common.protocol.cluster_backup import RecoveredData
+from common.protocol.node_access import SSH_ADDRESS_LABEL, SSH_RESOLVED_LABEL
 from manager.auth.ca.removal import node_removal_changes
+from manager.registry.mutations import delete_lost_content
 from manager.state.backups.backup_targets import find_backup_target, seal_backup_target
 from manager.state.backups.rehearsal import REHEARSAL_REASON
 from manager.state.tasks.runs import RUNNING, evaluate_job_run, list_job_runs, stop_active_runs
@@ -36,6 +34,7 @@ from manager.state.volumes.volume_losses import record_volume_loss
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 
 LOSS_CAUSE = "all nodes were lost"
+_LOGIN_LABELS = (SSH_ADDRESS_LABEL, SSH_RESOLVED_LABEL)  # they name the lost machine
 
 
 def replace_lost_nodes(view: StoreView, vault: Vault, node_id: str, recovered: RecoveredData) -> Iterator[Change]:
@@ -102,7 +101,8 @@ def _inherit_labels(view: StoreView, node_id: str, lost: Sequence[Node], hostnam
     """Give the node the labels of the lost node with the same host name, so that placement constraints still match."""
     node, namesakes = view.get(Node, node_id), (node for node in lost if node.description.hostname == hostname)
     if node and (predecessor := max(namesakes, key=lambda node: node.created_at, default=None)):
-        yield PutObject(replace(node, spec=replace(node.spec, labels=predecessor.spec.labels)))
+        labels = {key: value for key, value in predecessor.spec.labels.items() if key not in _LOGIN_LABELS}
+        yield PutObject(replace(node, spec=replace(node.spec, labels=labels)))
 
 
 def _reassign_pins(view: StoreView, node_id: str) -> Iterable[Change]:
@@ -127,19 +127,10 @@ def _reassign_volume(
 
 
 def _reassign_registry_content(view: StoreView, node_id: str, restored: set[str]) -> Iterator[Change]:
-    """Delete the records of content that was lost. Otherwise, a push would skip blobs that no node can serve."""
-    lost = set[str]()
+    lost = []
     for content in view.all(RegistryContent):
         if content.id in restored:
             yield PutObject(replace(content, holders=[node_id], assigned_nodes=[node_id]))
-        elif content.holders:  # the other content is fetched on demand by a pull-through cache
-            lost.add(content.id)
-            yield DeleteObject(content)
-    blobs = {blob.id: blob for blob in view.all(RegistryBlob) if blob.content in lost}
-    yield from map(DeleteObject, blobs.values())
-    for manifest in view.all(RegistryManifest):
-        if manifest.content in lost or any(
-            repository_object_id(manifest.repository, digest) in blobs for digest in manifest.blobs
-        ):
-            yield DeleteObject(manifest)
-            yield from map(DeleteObject, view.find(RegistryTag, "manifest", manifest.id))
+        else:
+            lost.append(content)
+    yield from delete_lost_content(view, *lost)

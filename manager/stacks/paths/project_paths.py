@@ -7,8 +7,7 @@ import copy
 from common.compose.errors import ComposeError
 from common.compose.names import Sections
 from common.compose.service_names import cluster_service_name
-from common.model import Node, RegistryContent, RegistryManifest, RegistryTag, Service, SlotPin, Stack, VolumePlacement
-from common.model.registry import repository_object_id
+from common.model import Node, RegistryTag, Service, SlotPin, Stack, VolumePlacement
 from common.project_paths import (
     DATA_PATH,
     DELIVERY_LABELS,
@@ -28,6 +27,7 @@ from common.projectfiles.deployed import (
     is_path_mount,
     service_mounts,
 )
+from manager.registry.lost_content import find_claimed_manifest
 from manager.scheduling.nested_volumes import with_nested_volumes
 from manager.stacks.paths.former_files import find_former_files
 from manager.stacks.paths.former_mounts import find_former_mounts
@@ -159,8 +159,6 @@ def _reported_paths(view: StoreView, name: str) -> set[str]:
 
 def _is_retained(view: StoreView, tag: RegistryTag) -> bool:
     """Return whether the tag's image is complete, and cannot be collected before the client has deployed it."""
-    manifest = view.get(RegistryManifest, repository_object_id(tag.repository, tag.digest))
-    if manifest is None or not (tag.former_paths or is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id)):
+    if not (tag.former_paths or is_tag_needed(view, UNPINNED_TAG_PREFIX + tag.id)):
         return False
-    contents = (view.get(RegistryContent, digest) for digest in (manifest.content, *manifest.blobs))
-    return all(content is not None and content.holders for content in contents)
+    return find_claimed_manifest(view, tag.repository, tag.digest) is not None

@@ -352,3 +352,12 @@ def test_a_file_inside_a_mounted_project_keeps_its_own_volume(tmp_path):
 
     edited = plan(checkout(tmp_path, mounts, {"app.php": "new"}), after(first))
     assert edited.project["services"]["db"] == first.project["services"]["db"]
+
+
+@pytest.mark.parametrize(("path", "policy"), [("site", "files"), ("site", "seed"), ("site/page", "data")])
+def test_files_that_the_registry_has_lost_are_uploaded_again(tmp_path, path, policy):
+    settings = f"x-shoal: {{paths: {{./{path}: {{content: {policy}}}}}}}\n"
+    first = plan(checkout(tmp_path, {"web": [f"./{path}:/site"]}, {"site/page": "hello"}, settings))
+    second = plan(tmp_path, after(first)._replace(tags=[]))
+    assert second.project == first.project
+    assert [delivery.needs_upload for delivery in second.deliveries] == [True]
