@@ -55,7 +55,19 @@ class _LoginResolver:
     def _own_resolved(self) -> SshDestination | None:
         return resolve_ssh_destination(self._own) if self._own else None
 
+    @cached_property
+    def _uses_cluster_addresses(self) -> bool:
+        """Whether this user reaches their node at its cluster address instead of the recorded IP address, as after all have changed."""
+        recorded = _recorded_ip_login(self._own_node)
+        host = node_access.extract_host(_cluster_address(self._own_node))
+        return bool(recorded and self._own_resolved and self._own_resolved.host == host != recorded.host)
+
     def find_login(self, node: NodeJson) -> SshDestination | None:
+        host = node_access.extract_host(_cluster_address(node))
+        recorded = _recorded_ip_login(node)
+        if recorded and self._uses_cluster_addresses and node_access.is_valid_api_host(host):
+            return self._with_own_user(recorded._replace(host=host))
+
         original = _recorded_login(node, SSH_ADDRESS_LABEL)
         resolved = _recorded_login(node, SSH_RESOLVED_LABEL)
         if original and self._is_same_host_here(original, resolved):
@@ -64,7 +76,6 @@ class _LoginResolver:
             return self._with_own_user(resolved)
 
         template = self._own_resolved or resolved or original
-        host = node_access.extract_host(_cluster_address(node))
         return template._replace(host=host) if template and node_access.is_valid_api_host(host) else None
 
     def _is_same_host_here(self, original: SshDestination, resolved: SshDestination | None) -> bool:
@@ -101,6 +112,11 @@ def _recorded_login(node: NodeJson, label: str) -> SshDestination | None:
         return parse_ssh_destination(_labels(node).get(label, ""))
     except CliError:
         return None
+
+
+def _recorded_ip_login(node: NodeJson) -> SshDestination | None:
+    login = _recorded_login(node, SSH_RESOLVED_LABEL) or _recorded_login(node, SSH_ADDRESS_LABEL)
+    return login if login and node_access.is_ip_address(login.host) else None
 
 
 def _can_resolve(host: str) -> bool:

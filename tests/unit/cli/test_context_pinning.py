@@ -283,3 +283,19 @@ def test_recorded_login_is_adapted_to_this_machine(own: str, original: str, reso
         },
     ]
     assert str(node_addresses.derive_logins(nodes, parse_ssh_destination(own), "1")["2"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("own", "expected"), [("root@192.0.2.1", "root@192.0.2.2:2222"), ("root@203.0.113.1", "root@203.0.113.2:2222")]
+)
+def test_logins_follow_the_cluster_addresses_if_the_own_login_does(own: str, expected: str) -> None:
+    recorded = {"1": "root@203.0.113.1", "2": "root@203.0.113.2:2222"}
+    nodes = [
+        {
+            "ID": id,
+            "Spec": {"Labels": {SSH_ADDRESS_LABEL: login, SSH_RESOLVED_LABEL: login}},
+            "ManagerStatus": {"Addr": f"192.0.2.{id}:2377"},
+        }
+        for id, login in recorded.items()
+    ]
+    assert str(node_addresses.derive_logins(nodes, parse_ssh_destination(own), "1")["2"]) == expected
