@@ -23,6 +23,7 @@ class VolumeCopy(Spec, frozen=True, kw_only=True):
     - `epoch`: 0 if no cluster has placed the volume.
     - `restored`: a user restored it from a backup, and the node has not used it as a primary since.
     - `empty`: it has no files. Only volumes that were never placed are checked.
+    - `matches_image`: it is a project volume that holds only the files of the image that was last delivered to it.
     - `handed_to`: the ID of the node that received all of its data for a move, until the volume is used again.
     - `taken_at`, `logical_time`: as in VolumeState, for a replica that no primary has contacted since the daemon started.
     """
@@ -35,6 +36,7 @@ class VolumeCopy(Spec, frozen=True, kw_only=True):
     handed_to: str = ""
     taken_at: datetime = EPOCH
     logical_time: datetime = EPOCH
+    matches_image: bool = False
 
     def belongs_to(self, lineage: str) -> bool:
         """Return whether this is data of `lineage`. Any data matches an unknown lineage, and so does data from an earlier release."""

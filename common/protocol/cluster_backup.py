@@ -76,7 +76,10 @@ class RecoveredVolume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RecoveredData(msgspec.Struct, frozen=True, kw_only=True):
-    """Lists what a node restored from `source` after the loss of all nodes: volumes by name, and registry blobs by digest."""
+    """Lists what a node restored from `source` after the loss of all nodes: volumes by name, and registry blobs by digest.
+
+    `recreated_volumes` were not restored, because their tasks fill them with the project's files.
+    """
 
     source: Target
     hostname: str
@@ -85,6 +88,7 @@ class RecoveredData(msgspec.Struct, frozen=True, kw_only=True):
     stopped_services: set[str]
     point_in_time: datetime | None = None  # None if the newest snapshots were restored
     is_rehearsal: bool = False
+    recreated_volumes: set[str] = set()
 
 
 class PrepareRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -72,12 +72,16 @@ class SaveBackupResponse(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class InventoryVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a volume of the lost cluster. `services` cannot run without its data, and `target` is that of its schedule."""
+    """Describes a volume of the lost cluster. `services` cannot run without its data, and `target` is that of its schedule.
+
+    `is_reproducible` means that it held only project files at the time of the backup.
+    """
 
     name: str
     lineage: str = ""
     target: str = ""
     services: list[str] = []
+    is_reproducible: bool = False
 
 
 class BackupInventory(msgspec.Struct, frozen=True, kw_only=True):

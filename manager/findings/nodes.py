@@ -19,6 +19,7 @@ from manager.scheduling.allocator.nodes import NodeAddressChecker
 from manager.state.lookup import manager_addresses, node_name, summarize_names, unique_node_name
 from manager.state.removal.node_data import primary_volumes
 from manager.state.services.port_conflicts import are_ports_awaited, describe_port_conflict
+from manager.state.volumes.reproducible import is_reproducible
 from manager.state.volumes.volumes import (
     has_replica,
 )
@@ -116,7 +117,8 @@ def _suggest_node_recovery(view: StoreView, node: Node) -> str:
             remedy += f"; if the managers' addresses have changed, run `shoal swarm join {managers[0]}` on it"
     remedy += f"; if it is lost, run {_format_removal_commands(view, node)}"
 
-    volumes = [each.spec.name for each in primary_volumes(view, node) if not has_replica(view, each)]
+    unreplicated = (each.spec.name for each in primary_volumes(view, node) if not has_replica(view, each))
+    volumes = [name for name in unreplicated if not is_reproducible(view, name)]
     if volumes:
         remedy += (
             f". It has the only copy of volume {summarize_names(volumes)}, so first restore any backup with "

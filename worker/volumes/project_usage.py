@@ -2,20 +2,70 @@
 
 from __future__ import annotations
 
+import os
 import stat
+from enum import Enum, auto
 from pathlib import Path
 
 from common.limits import MAX_PROJECT_PATH_FILES, MAX_PROJECT_PATH_SIZE
 from common.project_paths import CONTENT_NAME, path_below
-from common.projectfiles.listing import DIRECTORY, SYMLINK, Listing
+from common.projectfiles.listing import DIRECTORY, SYMLINK, Listing, decode_name, has_files, is_inside_any
 from common.projectfiles.merge import DeliveredFiles
 from common.projectfiles.tracking import GitStatus
 from common.projectfiles.usage import DELIVERED, TRACKED, UNKNOWN, WRITTEN
 from worker.runtime.syscalls import lstat_without_symlinks, open_directory
-from worker.volumes.project_record import read_record
+from worker.volumes.project_record import DeliveryRecord, read_record
 from worker.volumes.project_tree import ProjectTree
 
 _BYTECODE_SUFFIX = "/__pycache__"
+
+
+class ImageMatch(Enum):
+    EQUAL = auto()  # a delivery to a new volume would produce the same files
+    WRITTEN = auto()
+    UNKNOWN = auto()
+
+
+def compare_with_image(volume: Path) -> ImageMatch:
+    """Return whether the volume holds only the files of its last image. A delivery may be running. Blocking."""
+    try:
+        with open_directory(volume) as root:
+            record = read_record(root)
+            if not _is_fully_in_image(record):
+                return ImageMatch.UNKNOWN
+            usage = _compare_with_record(root, CONTENT_NAME)
+            if usage == UNKNOWN or read_record(root) != record:
+                return ImageMatch.UNKNOWN
+    except (OSError, ValueError):
+        return ImageMatch.UNKNOWN
+    return ImageMatch.WRITTEN if usage == WRITTEN else ImageMatch.EQUAL
+
+
+def read_tree_signature(volume: Path) -> int | None:
+    """Return a value that changes with any file, or None if the volume cannot match an image or is changing. Blocking."""
+    stamps = []
+    try:
+        with open_directory(volume) as root:
+            if not _is_fully_in_image(read_record(root)):
+                return None
+            for _, subdirectories, files, descriptor in os.fwalk(dir_fd=root):
+                for name in (*subdirectories, *files):
+                    status = os.stat(name, dir_fd=descriptor, follow_symlinks=False)
+                    stamps.append((status.st_ino, status.st_ctime_ns, status.st_size))
+                if len(stamps) > MAX_PROJECT_PATH_FILES:
+                    return None
+    except OSError:
+        return None
+    return hash(frozenset(stamps))
+
+
+def _is_fully_in_image(record: DeliveryRecord) -> bool:
+    """Return whether the last image has all delivered files. A directory with only a placeholder is meant for data."""
+    files = record.files
+    if not record.image or not has_files(files.written) or files.inherited:
+        return False
+    kept = {*map(decode_name, files.manifest.kept)}  # from earlier images
+    return not any(is_inside_any(name, kept) for name in files.written)
 
 
 def inspect_usage(volume: Path, subpath: str = "") -> str:

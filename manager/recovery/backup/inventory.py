@@ -33,6 +33,7 @@ from manager.registry.garbage_collection import reachable_manifest_ids
 from manager.state.backups.backup_targets import unseal_backup_target
 from manager.state.references import find_references
 from manager.state.vault import Vault
+from manager.state.volumes.reproducible import is_currently_reproducible
 from manager.state.volumes.volumes import find_volume_placement, volumes_for_mount_source
 from manager.store.base import StoreView
 
@@ -113,12 +114,14 @@ def _list_volumes(view: StoreView, services: list[Service]) -> Iterator[Inventor
     names = {name for node in view.all(Node) for name in node.description.volumes or ()}
     for name in sorted(names | {placement.spec.name for placement in view.all(VolumePlacement)}):
         placement = find_volume_placement(view, name)
+        is_reproducible = is_currently_reproducible(view, name)
         if placement is None:
-            yield InventoryVolume(name=name, services=sorted(dependents[name]))
+            yield InventoryVolume(name=name, services=sorted(dependents[name]), is_reproducible=is_reproducible)
         elif not placement.pending_removal:
             yield InventoryVolume(
                 name=name,
                 lineage=placement.lineage,
                 target=placement.spec.backup.to if placement.spec.backup else "",
                 services=[] if placement.spec.reprovision else sorted(dependents[name]),
+                is_reproducible=is_reproducible,
             )

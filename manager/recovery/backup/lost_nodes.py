@@ -121,6 +121,8 @@ def _reassign_volume(
         losses = [replace(loss, from_backup=True) if loss.epoch == placement.epoch else loss for loss in losses]
         placement = choose_volume_data(view, placement, node_id)
         placement = replace(placement, epoch=max(placement.epoch, volume.epoch), losses=losses)
+    elif placement.spec.name in recovered.recreated_volumes:
+        placement = replace(placement, lineage="")
     elif not placement.spec.reprovision:
         placement = record_volume_loss(view, placement, LOSS_CAUSE)
     return replace(placement, replicas=[], states={}, move_target="", revert_to="", closed=False, unverified=False)

@@ -25,6 +25,7 @@ from manager.state.backups.backup_repositories import (
 )
 from manager.state.lookup import node_name, summarize_names
 from manager.state.references import ReferenceReason, find_references, referencing_services
+from manager.state.volumes.reproducible import is_reproducible
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons, repin_command
 from manager.state.volumes.volume_losses import record_volume_loss
 from manager.state.volumes.volumes import find_volume_placement, has_replica
@@ -80,11 +81,23 @@ def find_unique_content(view: StoreView, node: Node) -> Iterator[RegistryContent
 def record_node_losses(view: StoreView, node: Node) -> list[Change]:
     """Return the changes that report the loss of the node's volumes. Commit them together with its removal."""
     cause = f"node {node_name(node)} was removed"
-    return [PutObject(record_volume_loss(view, placement, cause)) for placement in primary_volumes(view, node)]
+    return [PutObject(_abandon_volume(view, placement, cause)) for placement in primary_volumes(view, node)]
+
+
+def _abandon_volume(view: StoreView, placement: VolumePlacement, cause: str) -> VolumePlacement:
+    if _is_recreated(view, placement):
+        return replace(placement, lineage="")  # the next task starts a new one
+    return record_volume_loss(view, placement, cause)
+
+
+def _is_recreated(view: StoreView, placement: VolumePlacement) -> bool:
+    return not has_replica(view, placement) and is_reproducible(view, placement.spec.name)
 
 
 def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node) -> str:
     name, host = placement.spec.name, node_name(node)
+    if _is_recreated(view, placement):
+        return f"volume {name} is recreated from the project's files: it held no others when node {host} last reported"
     if has_replica(view, placement):
         taken_at = max(state.taken_at for id, state in placement.states.items() if id != node.id and view.get(Node, id))
         text = f"volume {name} fails over to a replica taken at {taken_at:%Y-%m-%d %H:%M:%S} UTC: later writes exist only on node {host}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime
 from typing import NamedTuple
@@ -33,6 +33,8 @@ from worker.storage.recovery.snapshots import (
     select_volume_snapshot,
 )
 
+_RECREATED_REASON = "it held only project files at the time of the cluster backup, and is recreated from them"
+
 
 class RepositoryListing(NamedTuple):
     """Pairs an open repository with all its snapshots, oldest first."""
@@ -55,6 +57,7 @@ class RecoveryPlan(NamedTuple):
     counts: dict[str, int]
     volumes: Mapping[str, VolumeSource]
     skip_reasons: Mapping[str, str]
+    recreated_volumes: set[str]
     stopped_services: Mapping[str, str]
     backup_id: str
     other_backup_ids: dict[str, datetime]
@@ -100,6 +103,7 @@ class RecoveryPlanner:
         origins = {*own_tags, *inherited}
 
         volumes, skip_reasons = {}, dict.fromkeys(request.exclude_volumes, "it is excluded")
+        recreated = set()
         for volume in included:
             listing = others.get(volume.target, source)
             history = select_branch_history(listing.snapshots, cluster_id, own_tags, inherited)
@@ -107,17 +111,14 @@ class RecoveryPlanner:
                 selected = select_volume_snapshot(history, volume, origins, snapshot.time, latest)
                 volumes[volume.name] = VolumeSource(listing, selected)
             except (NotFound, Conflict) as error:
-                if volume.services or volume.target or volume.lineage:  # omit, for example, anonymous volumes
+                if volume.is_reproducible and isinstance(error, NotFound):
+                    recreated.add(volume.name)
+                    skip_reasons[volume.name] = _RECREATED_REASON
+                elif volume.services or volume.target or volume.lineage:  # omit, for example, anonymous volumes
                     skip_reasons[volume.name] = error.message
-        for item in source.snapshots:
-            if (
-                item.is_volume
-                and item.volume not in known
-                and item.cluster_tag in own_tags
-                and item.time > snapshot.time
-            ):
-                skip_reasons[item.volume] = "it is newer than the cluster backup"
-        stopped = find_services_without_data(inventory, volumes)
+        for name in _find_newer_volumes(source.snapshots, snapshot, own_tags) - known:
+            skip_reasons[name] = "it is newer than the cluster backup"
+        stopped = find_services_without_data(inventory, {*volumes, *recreated})
         return RecoveryPlan(
             source.repository,
             snapshot,
@@ -125,6 +126,7 @@ class RecoveryPlanner:
             inventory.counts,
             volumes,
             skip_reasons,
+            recreated,
             stopped,
             backup_id=branch.id,
             other_backup_ids={id: other.last_backup_at for id, other in branches.items() if other is not branch},
@@ -172,3 +174,11 @@ class RecoveryPlanner:
                     f"cannot read backup target {name}: {error.message}. To recover without its volumes, pass {flags}"
                 ) from None
         return listings
+
+
+def _find_newer_volumes(
+    snapshots: Sequence[BackupSnapshot], cluster_backup: BackupSnapshot, cluster_tags: Collection[str]
+) -> set[str]:
+    """Return the names of the volumes that the cluster backed up after its own backup."""
+    own = (item for item in snapshots if item.is_volume and item.cluster_tag in cluster_tags)
+    return {item.volume for item in own if item.time > cluster_backup.time}

@@ -133,6 +133,7 @@ class ClusterRecovery:
                 name: RecoveredVolume(epoch=self._volumes.ensure_identity(name).epoch, taken_at=source.snapshot.time)
                 for name, source in plan.volumes.items()
             },
+            recreated_volumes=plan.recreated_volumes,
             blobs=blobs,
             stopped_services={*plan.stopped_services},
             point_in_time=plan.point_in_time,

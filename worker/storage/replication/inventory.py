@@ -8,6 +8,7 @@ from common.model.volume_copy import DELETED, REPLICA, VolumeCopy
 from worker.storage.replication.replica_store import ReplicaMetadata, VolumeReplicaStore
 from worker.volumes.base import ANONYMOUS_LABEL
 from worker.volumes.local import LocalVolumeStore
+from worker.volumes.project_watch import ProjectVolumeWatcher
 
 MAX_REPORT_SIZE = 96 << 10  # bytes; managers refuse a node whose description is too large
 _COPY_SIZE = 50  # bytes, approximately
@@ -21,6 +22,7 @@ class VolumeInventory:
     def __init__(self, volumes: LocalVolumeStore, replicas: VolumeReplicaStore) -> None:
         self._volumes = volumes
         self._replicas = replicas
+        self.project_volumes = ProjectVolumeWatcher(volumes)
 
     def find_copies(self, name: str) -> list[VolumeCopy]:
         """Return this node's copies of a volume. Set-aside data and incomplete replicas are excluded."""
@@ -43,14 +45,16 @@ class VolumeInventory:
         if name not in self._volumes.names():
             return None
         record = self._volumes.epoch_records().get(name)
+        matches_image = self.project_volumes.matches_image(name)
         if record is None or record.original_name:
-            return VolumeCopy(empty=self._volumes.is_empty(name))
+            return VolumeCopy(empty=self._volumes.is_empty(name), matches_image=matches_image)
         return VolumeCopy(
             lineage=record.lineage,
             epoch=record.epoch,
             restored=record.restored_at is not None,
             empty=not record.epoch and self._volumes.is_empty(name),
             handed_to=record.handover.to if record.handover else "",
+            matches_image=matches_image,
         )
 
     def report(self) -> dict[str, list[VolumeCopy]] | None:

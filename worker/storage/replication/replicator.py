@@ -525,6 +525,8 @@ class VolumeReplicator:
             group.create_task(run_with_restarts("replication helpers", self._helpers.run), name="replication helpers")
             group.create_task(run_with_restarts("volume sizes", self._poll_sizes), name="volume sizes")
             group.create_task(run_with_restarts("sync caches", self._poll_caches), name="sync caches")
+            watcher = self.roles.inventory.project_volumes
+            group.create_task(run_with_restarts("project volumes", watcher.run), name="project volumes")
             await run_with_restarts("volume replication", self._run_volume_tasks)
 
     async def _run_volume_tasks(self) -> None:
