@@ -7,6 +7,7 @@ from tests.released.corrections.host_firewall import route_through_laptop
 from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.loopback_logs import deploy_log_senders
 from tests.released.corrections.published_ports import connect_over_ipv6, restart_host_process
+from tests.released.corrections.removed_nodes import remove_node_with_image, remove_node_with_project_files
 from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
@@ -58,6 +59,8 @@ CORRECTIONS = {
     "docker-command": Correction("The docker command", wrong="refuses", right="works"),
     "site-on-one-node": Correction("First placement", "empty", "files", scenario=deploy_site_of_one_node, workers=1),
     "loopback-logs": Correction("Loopback log servers", "apart", "together", scenario=deploy_log_senders, workers=1),
+    "lost-layer": Correction("Lost registry content", "claimed", "missing", scenario=remove_node_with_image, workers=1),
+    "initdb": Correction("Recreated volumes", "lost", "recreated", scenario=remove_node_with_project_files, workers=1),
     "lost-client": Correction("Interrupted one-off commands", wrong="lost", right="halfway"),
     "laptop-router": Correction("Routing laptops", "routed", "dropped", True, scenario=route_through_laptop),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),
