@@ -1,42 +1,19 @@
 """Follows the tutorial and the daily tasks. Pebble stands in for Let's Encrypt and DNS, and SeaweedFS for the S3 provider."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 import pytest
 
-from examples.lab.layout import OUTSIDE
 from tests.harness.git_server import git_server
 from tests.harness.manual import Reader
-from tests.harness.pebble import Pebble, pebble
+from tests.harness.pebble import Pebble
 from tests.harness.s3 import s3_server
 from tests.harness.servers import Servers, bare_servers
 from tests.harness.wait import until
 from tests.projects.gallery import RECOVERY_TIMEOUT, Checkout, Gallery, running_task, serve_images
+from tests.projects.tutorial import DOMAIN, certificate_authority, wait_until_protected
 
 pytestmark = pytest.mark.slow
-DOMAIN = "gallery.example.com"
-
-
-@contextmanager
-def certificate_authority(servers: Servers) -> Iterator[Pebble]:
-    """Run Pebble on the lab's bridge, with a DNS server that resolves the domain to the first three hosts."""
-    bridge = ("nsenter", f"--net=/proc/{servers.lab.rack.require_init().pid}/ns/net", "--")
-    with pebble(servers.laptop.directory, prefix=bridge, address=OUTSIDE, dns=53) as ca:
-        ca.configure_dns("add-a", host=f"{DOMAIN}.", addresses=[host.ip for host in servers.hosts[:3]])
-        for host in servers.hosts:
-            (host.root / "etc/resolv.conf").write_text(f"nameserver {OUTSIDE}\n")
-        yield ca
-
-
-def wait_until_protected(reader: Reader) -> None:
-    def is_protected() -> bool:
-        status = reader.run("shoal status || echo incomplete")
-        volumes = [line for line in status.splitlines() if "2/2" in line]
-        backed_up = [line for line in volumes if line.endswith("ago")]
-        return len(volumes) == 3 and len(backed_up) == 2 and "incomplete" not in status
-
-    until(is_protected, "the volumes have their copies and backups", timeout=RECOVERY_TIMEOUT, every=10)
 
 
 def wait_for_status_sample(reader: Reader) -> None:
