@@ -158,7 +158,8 @@ class NodesApi(Endpoints):
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             # The new leader may already have recorded that the group has no other members.
             lost = [node for node in view.all(Node) if node.id != id and removal.effective_role(node) == "manager"]
-            losses = [change for node in lost for change in record_node_losses(view, node)]
+            lost_ids = {node.id for node in lost}
+            losses = [change for node in lost for change in record_node_losses(view, node, lost_ids)]
             return [*removal.node_removal_changes(view, *lost), *losses], None
 
         return await self._commit_and_respond(build)

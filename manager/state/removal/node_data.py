@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from msgspec.structs import replace
 
@@ -27,6 +27,7 @@ from manager.state.lookup import node_name, summarize_names
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.volumes.reproducible import is_reproducible
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons, repin_command
+from manager.state.volumes.volume_lineage import find_replica_states
 from manager.state.volumes.volume_losses import record_volume_loss
 from manager.state.volumes.volumes import find_volume_placement, has_replica
 from manager.store.base import Change, PutObject, StoreView
@@ -78,20 +79,25 @@ def find_unique_content(view: StoreView, node: Node) -> Iterator[RegistryContent
             yield content
 
 
-def record_node_losses(view: StoreView, node: Node) -> list[Change]:
+def record_node_losses(view: StoreView, node: Node, removed_with: Collection[str] = ()) -> list[Change]:
     """Return the changes that report the loss of the node's volumes. Commit them together with its removal."""
     cause = f"node {node_name(node)} was removed"
-    return [PutObject(_abandon_volume(view, placement, cause)) for placement in primary_volumes(view, node)]
+    return [
+        PutObject(_abandon_volume(view, placement, cause, removed_with)) for placement in primary_volumes(view, node)
+    ]
 
 
-def _abandon_volume(view: StoreView, placement: VolumePlacement, cause: str) -> VolumePlacement:
-    if _is_recreated(view, placement):
+def _abandon_volume(
+    view: StoreView, placement: VolumePlacement, cause: str, leaving: Collection[str]
+) -> VolumePlacement:
+    if _is_recreated(view, placement, leaving):
         return replace(placement, lineage="")  # the next task starts a new one
     return record_volume_loss(view, placement, cause)
 
 
-def _is_recreated(view: StoreView, placement: VolumePlacement) -> bool:
-    return not has_replica(view, placement) and is_reproducible(view, placement.spec.name)
+def _is_recreated(view: StoreView, placement: VolumePlacement, leaving: Collection[str] = ()) -> bool:
+    keeps_replica = any(id not in leaving for id in find_replica_states(view, placement))
+    return not keeps_replica and is_reproducible(view, placement.spec.name)
 
 
 def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node) -> str:

@@ -18,6 +18,7 @@ from common.model import (
     TaskSpec,
     VolumePlacement,
     VolumePlacementSpec,
+    VolumeState,
 )
 from common.model.shared import Mount, VolumeOptions
 from common.model.volume_copy import VolumeCopy
@@ -101,6 +102,15 @@ async def test_other_volumes_count_as_data(objects: list[StoredObject]) -> None:
         [warning] = await remove_primary(store)
         assert "recreated" not in warning
         assert len(store.view().get(VolumePlacement, "v").losses) == 1
+
+
+async def test_volume_is_recreated_if_its_replica_is_removed_with_it() -> None:
+    states = {"n2": VolumeState(epoch=1, taken_at=datetime(2025, 1, 1, tzinfo=UTC))}
+    async with store_with(node(), Node(id="n2"), service(), replace(PLACEMENT, states=states)) as store:
+        [failover] = record_node_losses(store.view(), node())
+        [recreation] = record_node_losses(store.view(), node(), {"n1", "n2"})
+    assert (failover.object.lineage, len(failover.object.losses)) == ("a1", 1)
+    assert (recreation.object.lineage, recreation.object.losses) == ("", [])
 
 
 async def test_recovery_distrusts_a_node_that_was_down_during_the_backup() -> None:
