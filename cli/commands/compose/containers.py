@@ -129,7 +129,7 @@ def list_project_containers(
 
 
 def _with_service_fields(container: dict[str, Any], service: Service) -> dict[str, Any]:
-    """Add the service's name and its ingress ports, which a container does not list."""
+    """Add the service's name and its ingress ports, which a container lists only on a development node."""
     ingress = [
         {
             "IP": "0.0.0.0",
@@ -140,7 +140,9 @@ def _with_service_fields(container: dict[str, Any], service: Service) -> dict[st
         for port in (service.get("Endpoint") or {}).get("Ports") or ()
         if port.get("PublishMode") == "ingress" and port.get("PublishedPort")
     ]
-    return {**container, "Service": compose_service_name(service), "Ports": [*(container.get("Ports") or ()), *ingress]}
+    own = container.get("Ports") or []
+    missing = [port for port in ingress if port not in own]
+    return {**container, "Service": compose_service_name(service), "Ports": [*own, *missing]}
 
 
 def _container_columns(trunc: bool, *, digests: bool) -> Columns:

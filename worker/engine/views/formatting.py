@@ -7,7 +7,9 @@ from typing import Any
 
 import msgspec
 
+from common.compose.names import SERVICE_ID_LABEL
 from common.errors import NotFound
+from common.model import PortConfig
 from common.model.container import EndpointSettings, PortBinding
 from worker.engine.container.container import Container
 from worker.engine.container.deps import ContainerDeps
@@ -56,7 +58,22 @@ def port_bindings(deps: ContainerDeps, container: Container) -> dict[str, list[P
     if sandbox is None:
         return {}
     reachable = sandbox.endpoints.keys() - {"host", "none"}
-    return {**dict.fromkeys(container.config.exposed_ports if reachable else ()), **sandbox.ports}
+    bindings = {**dict.fromkeys(container.config.exposed_ports if reachable else ()), **sandbox.ports}
+    for port in _list_service_ports(deps, container):
+        name = f"{port.target_port}/{port.protocol}"
+        binding = PortBinding(host_ip="0.0.0.0", host_port=str(port.published_port))
+        bindings[name] = [*(bindings.get(name) or ()), binding]
+    return bindings
+
+
+def _list_service_ports(deps: ContainerDeps, container: Container) -> list[PortConfig]:
+    """Return the ingress ports of a task's service on a development node, where tools look for them as they would with Compose.
+
+    Elsewhere, as in Swarm, they belong to no container.
+    """
+    if not deps.settings.dev:
+        return []
+    return deps.networks.list_service_ports(container.labels.get(SERVICE_ID_LABEL, ""))
 
 
 def _with_network_id(deps: ContainerDeps, network: str, settings: EndpointSettings) -> EndpointSettings:

@@ -172,11 +172,14 @@ class _SummaryBuilder:
     def summarize(self, container: Container) -> dict[str, Any]:
         if container.cached_summary is None:
             container.cached_summary = _cacheable_fields(self._deps, container)
-        return container.cached_summary | {
+        summary = container.cached_summary | {
             "Names": [f"/{container.name}", *links.link_alias_names(container, self._deps.index)],
             "Image": self._display_image(container),
             "Status": formatting.format_container_status(container, self._now),
         }
+        if self._deps.settings.dev:  # a service's ports change without an event of the container
+            summary["Ports"] = _port_entries(formatting.port_bindings(self._deps, container))
+        return summary
 
     def _display_image(self, container: Container) -> str:
         """Return the image reference as given if it still resolves to the container's image, otherwise the image ID."""

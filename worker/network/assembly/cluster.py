@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from common.errors import Conflict
-from common.model import Network
+from common.model import Network, PortConfig
 from common.model.network import ENCRYPTED, IPV6_RELAY_LABEL
 from common.protocol.wire import Peer, ServiceEndpoint
 from worker.network.assembly.lifecycle import NetworkLifecycle
@@ -58,6 +58,7 @@ class ClusterNetworkManager:
 
     def __post_init__(self) -> None:
         self._endpoints: Sequence[ServiceEndpoint] | None = None
+        self._ports_by_service: dict[str, list[PortConfig]] = {}
         self.mesh: IngressMesh | None = None  # None until ports have been published once
         self._networks_changed = asyncio.Condition()
 
@@ -128,6 +129,7 @@ class ClusterNetworkManager:
 
     async def set_endpoints(self, endpoints: Sequence[ServiceEndpoint]) -> None:
         self._endpoints = endpoints
+        self._ports_by_service = {each.service_id: each.ports for each in endpoints if each.ports}
         await self.dns.set_services(endpoints)
         await self.vips.set_frontends(vips_by_network(endpoints))
         await self._publish_ports(endpoints)
@@ -173,6 +175,10 @@ class ClusterNetworkManager:
             if any((p.protocol, p.published_port) == (protocol, port) for p in endpoint.ports)
         )
         return next(users, "")
+
+    def list_service_ports(self, service_id: str) -> list[PortConfig]:
+        """Return the service's ingress ports."""
+        return self._ports_by_service.get(service_id, [])
 
     def _ingress_network(self) -> LiveNetwork | None:
         return next((n for n in self.catalog if n.cluster and n.model.spec.ingress and not n.removing), None)

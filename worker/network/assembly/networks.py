@@ -20,7 +20,7 @@ import structlog
 from common.aio.supervise import run_with_restarts
 from common.errors import Conflict, Forbidden, InvalidArgument, NotFound
 from common.ids import random_hex_id
-from common.model import IPAM, Network, NetworkInspect, NetworkSpec, WireGuard
+from common.model import IPAM, Network, NetworkInspect, NetworkSpec, PortConfig, WireGuard
 from common.model.container import EndpointSettings
 from common.model.web import ProxyListenConfig
 from common.net.mtu import MTU_OPTION
@@ -224,6 +224,9 @@ class LocalNetworkManager:
             yield
         finally:
             self._ports_left_free -= ports
+
+    def list_service_ports(self, service_id: str) -> list[PortConfig]:
+        return self._cluster.list_service_ports(service_id)
 
     def describe_port_publisher(self, protocol: str, port: int) -> str:
         if protocol == "tcp" and port in self._ports_left_free:
