@@ -92,7 +92,8 @@ class HostnameChecker:
         failures = {address: result for address, result in zip(addresses, results, strict=True) if result.error}
         if any(result.response for result in failures.values()):  # another server responds
             return HostnameReachability(reaches_cluster=False)
-        return HostnameReachability(reaches_cluster=not failures, silent_addresses=frozenset(failures))
+        is_loopback = all(ip_address(address).is_loopback for address in addresses)
+        return HostnameReachability(not failures, frozenset(failures), is_loopback)
 
     async def _resolve_in_thread(self, host: str) -> list[str]:
         async with asyncio.timeout(PROBE_TIMEOUT):

@@ -60,6 +60,7 @@ class HostnameReachability(NamedTuple):
 
     reaches_cluster: bool
     silent_addresses: frozenset[str] = frozenset()
+    is_loopback: bool = False
 
 
 class ProxyProber(NamedTuple):

@@ -47,8 +47,8 @@ def route_labels_setting(labels: str | None) -> dict[str, str]:
 
 
 def _format_route_status(route: RouteJson) -> str:
-    if route["Troubles"]:
-        return "; ".join(map(escape_control_chars, route["Troubles"]))
+    if remarks := route["Troubles"] or route.get("Notices"):
+        return "; ".join(map(escape_control_chars, remarks))
     return "maintenance (503)" if route.get("Settings", {}).get("Maintenance") else "ok"
 
 

@@ -170,6 +170,8 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     - `rate_limited_until`: the CA's limits allow no order before this time, so a retry cannot be brought forward any further.
     - `dns_records`: the challenge records that may exist at the DNS provider.
     - `is_dns_slow`: no valid chain exists and the records are late, so other hostnames no longer wait for this certificate.
+    - `is_deferred`: a development node places no first order, because the hostnames do not reach it.
+    - `is_requested`: a user has requested the next order, which is therefore not deferred.
     - `preview_group`, `ordered_at`: only for previews, the group whose budget it counts against, and when its last order started.
     """
 
@@ -190,6 +192,8 @@ class WebCertificate(Object, frozen=True, kw_only=True):
     rate_limited_until: datetime = EPOCH
     dns_records: list[ChallengeRecord] = []
     is_dns_slow: bool = False
+    is_deferred: bool = False
+    is_requested: bool = False
 
     @property
     def active_records(self) -> list[ChallengeRecord]:

@@ -28,6 +28,7 @@ class RouteJson(TypedDict):
     Until: Timestamp | None
     Troubles: list[str]
     Steps: dict[str, str]
+    Notices: NotRequired[list[str]]
     Down: bool
     Nodes: Mapping[str, object]
 

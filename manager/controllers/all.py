@@ -53,8 +53,8 @@ def all_controllers(
         AlertNotifier(context, send_notification),
         DeployAnnouncer(context, send_notification),
         CertificatePlanner(context.store),
-        CertificateIssuer(context.store, context.vault),
-        PreviewCertificateIssuer(context.store, context.vault),
+        CertificateIssuer(context.store, context.vault, context.hostname_checker.probe_reachability),
+        PreviewCertificateIssuer(context.store, context.vault, context.hostname_checker.probe_reachability),
         FailingHostnameProber(context.store, context.hostname_checker.probe_reachability),
         AcmeContactUpdater(context.store, context.vault),
     ]

@@ -135,6 +135,11 @@ def _find_certificate(view: StoreView, host: str) -> WebCertificate | None:
     return None
 
 
+def list_deferred_hostnames(view: StoreView, route: WebRoute) -> list[str]:
+    certificates = find_acme_certificates(view, route)
+    return [host for host, certificate in certificates.items() if certificate and certificate.is_deferred]
+
+
 def find_acme_problems(view: StoreView, route: WebRoute) -> Iterator[ServiceProblem]:
     certificates = find_acme_certificates(view, route)
     own = certificates.get(route.host)
@@ -194,6 +199,8 @@ def _acme_error(view: StoreView, certificate: WebCertificate | None) -> str:
         return wait
     if certificate is None:
         return _CERTIFICATE_PENDING
+    if certificate.is_deferred:  # only a notice
+        return ""
     problem = _describe_order_problem(view, certificate)
     return problem and problem + _describe_next_attempt(view, certificate)
 

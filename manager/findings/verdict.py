@@ -37,6 +37,7 @@ from manager.state.status.problems import (
 from manager.state.status.recent_restarts import RecentRestarts, find_recent_restarts
 from manager.store.base import StoreView
 from manager.validation.ignored_settings import unenforced_access_controls
+from manager.validation.node_policy import is_development_cluster
 from manager.web_dns import HostnameChecker
 
 
@@ -122,7 +123,7 @@ class ServiceAssessor:
         for setting in unenforced_access_controls(view, service.spec):
             if setting.host_path in ("", route.host_path):
                 yield ServiceProblem(ROUTE, WARNING, setting.reason)
-        if self._hostnames is not None:
+        if self._hostnames is not None and not is_development_cluster(view):  # it gets notices instead
             for text, found in self._hostnames.problems_for(route).items():
                 yield ServiceProblem(DNS, found.level, text, found.hint)
         yield from self._proxy_problems

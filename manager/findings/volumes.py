@@ -23,6 +23,7 @@ from manager.state.volumes.volumes import (
     services_pinned_to_volume,
 )
 from manager.store.base import StoreView
+from manager.validation.node_policy import is_development_cluster
 
 INITIAL_REPLICATION_GRACE = timedelta(minutes=15)  # time a new volume has to create its replicas
 MAX_REPLICATION_LAG = timedelta(minutes=3)  # same threshold as packaging/monitoring
@@ -69,6 +70,8 @@ def promotion_findings(view: StoreView, placement: VolumePlacement) -> Iterator[
 
 
 def replica_findings(view: StoreView, placement: VolumePlacement) -> Iterator[Finding]:
+    if is_development_cluster(view):  # it gets a notice instead
+        return
     if not placement.spec.copies or placement.pending_removal or not (text := _describe_shortfall(view, placement)):
         return
     error = next((state.error for state in placement.states.values() if state.error), "")

@@ -158,7 +158,7 @@ async def running_certifier(context: Context) -> AsyncIterator[None]:
             store,
             lambda: [
                 CertificatePlanner(store),
-                CertificateIssuer(store, context.vault),
+                CertificateIssuer(store, context.vault, context.hostname_checker.probe_reachability),
                 AcmeContactUpdater(store, context.vault),
             ],
         )

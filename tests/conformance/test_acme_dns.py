@@ -20,6 +20,7 @@ from manager.controllers.certificates.persistence import DNS_SETTINGS_SEAL_ID, u
 from manager.findings.route_problems import find_acme_problems
 from manager.state.web.web_certificates import get_web_config
 from manager.store.base import PutObject
+from manager.web_dns import HostnameChecker
 from tests.harness.acme import ChallengeServer, challenge_server, configured_manager
 from tests.harness.dns_front import PRIMARY, RESOLVER, SECONDARY, DnsFront, dns_front
 from tests.harness.pebble import Pebble, pebble
@@ -77,7 +78,7 @@ class Cluster:
         before = None
         while before != (before := [*self.store.view().all(WebCertificate)]):
             await reconcile_certificates(self.store)
-            issuer = CertificateIssuer(self.store, self.vault)
+            issuer = CertificateIssuer(self.store, self.vault, HostnameChecker().probe_reachability)
             for key in issuer.start(self.store.view()):
                 await issuer.sync(key)
 

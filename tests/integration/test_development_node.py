@@ -90,6 +90,42 @@ def test_development_node_holds_only_the_ports_that_projects_declare(tmp_path: P
         assert "copy" in remaining
 
 
+def test_production_compose_file_works_with_notices(tmp_path: Path) -> None:
+    compose_file = tmp_path / "compose.yaml"
+    with daemon("--dev") as shoald:
+
+        def deploy(port: int) -> None:
+            web = f"ports: ['{port}:80'], volumes: ['data:/data'], x-shoal: {{web: 'shop.example.com:80'}}"
+            compose_file.write_text(
+                f"name: app\nservices: {{web: {{image: busybox, command: httpd -f, stop_signal: SIGKILL, {web}}}}}\n"
+                "volumes: {data: {x-shoal: {copies: 2}}}\n"
+            )
+            result = shoald.shoal("up", "-f", str(compose_file), "--wait")
+            assert result.returncode == 0, result.stderr
+
+        def read_status() -> str:
+            return " ".join(shoald.shoal("status", "--no-trunc").stdout.split())
+
+        shoald.docker("load", "--input", str(busybox_archive()))
+        assert shoald.shoal("web", "update", "--acme", "https://127.0.0.1:9/directory").returncode == 0
+        deploy(8080)
+        until(lambda: "shop.example.com does not reach this development node" in read_status(), read_status)
+        assert "volume app_data has no replicas" in read_status()
+        assert shoald.shoal("status").returncode == 0
+        assert "no certificate is ordered" in shoald.shoal("web", "ls").stdout
+        assert "ACME" not in shoald.shoal("doctor").stdout
+
+        for port in (8080, 8081):
+            deploy(port)
+            (container,) = shoald.call_api("/containers/json")
+            assert container["Ports"] == [{"IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": port, "Type": "tcp"}]
+            assert shoald.docker("port", container["Id"], "80").strip() == f"0.0.0.0:{port}"
+            assert shoald.shoal("compose", "-f", str(compose_file), "ps").stdout.count(f":{port}->80/tcp") == 1
+
+        assert shoald.shoal("web", "renew", "shop.example.com").returncode == 0
+        until(lambda: "ACME request failed" in read_status(), read_status)
+
+
 def test_prune_of_old_builds_keeps_those_in_use_and_the_target_of_a_rollback(tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(DOCKERFILE + "COPY release /\n")
     compose_file = tmp_path / "compose.yaml"

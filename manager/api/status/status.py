@@ -34,6 +34,7 @@ from manager.api.services.services import MAX_INLINE_SERVICES
 from manager.api.web.web import service_urls
 from manager.dispatcher.request_counts import count_requests
 from manager.findings.cut_off import cut_off_notices, pending_choice_notices
+from manager.findings.development import development_notices
 from manager.findings.disks import low_disk_notices
 from manager.findings.finder import Subject, create_finder, order_findings
 from manager.findings.finding import Category, Finding, SubjectType
@@ -142,6 +143,7 @@ class StatusApi(Endpoints):
         notices = [notice for service in services for notice in service_notices(view, service)]
         notices += pending_choice_notices(view, placements)
         notices += volume_retention_notices(placements)
+        notices += development_notices(view, services, placements, self._context.hostname_checker)
         if shows_cluster:
             findings = finder.check_all()
             notices += cluster_retention_notices(view)

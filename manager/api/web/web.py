@@ -19,6 +19,7 @@ from common.web.idn import display_hostname
 from common.web.service_routes import is_localhost_name
 from manager.api.base import Endpoints
 from manager.findings import route_problems, web_details
+from manager.findings.development import route_notices
 from manager.findings.verdict import ServiceAssessor
 from manager.state.services.health import assess_health
 from manager.state.services.released_ports import has_released_ports
@@ -53,7 +54,7 @@ class WebRoutesApi(Endpoints):
 
         `Troubles` lists its problems, ending with the per-node errors that are also in `Nodes`. `Steps` maps some of them to a
         suggested fix. `Down` is true if one of them makes requests fail. `Shown` is the URL with its hostname in Unicode. `Pending`
-        is true while the first certificate is being issued.
+        is true while the first certificate is being issued. `Notices` lists the hostnames that do not reach a development node.
         """
         view = self._context.store.view()
         problems = [*assessor.route_problems(service, route, assess_health(view, service))]
@@ -74,10 +75,13 @@ class WebRoutesApi(Endpoints):
             "Port": route.port or exposed_port(view, service),
             "Settings": settings,
             "Certificate": web_details.certificate_json(parsed, certificate) if parsed else None,
-            "Pending": bool(certificates) and not parsed and not (certificate and certificate.error),
+            "Pending": bool(certificates)
+            and not parsed
+            and not (certificate and (certificate.error or certificate.is_deferred)),
             "Until": timestamp_json(datetime.fromtimestamp(parsed.not_after, UTC)) if parsed else None,
             "Troubles": [problem.text for problem in problems],
             "Steps": {each.text: each.remedy for each in problems if each.remedy and each.check != CERTIFICATE},
+            "Notices": [text for text, _ in route_notices(view, route, self._context.hostname_checker)],
             "Down": any(problem.level == ERROR for problem in problems),
             "Nodes": route_problems.proxy_errors_by_node(view),
         }

@@ -16,6 +16,7 @@ from common.net.outbound import outbound_request
 from common.protocol.checkup import UNKNOWN, WARNING, DoctorFinding, clock_skew_findings
 from common.web.service_routes import acme_hostnames, explicit_web_routes
 from manager.dispatcher.proxy_config import services_with_routes
+from manager.findings.route_problems import list_deferred_hostnames
 from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name, summarize_names
 from manager.state.stack_policy import (
@@ -30,10 +31,11 @@ CA_REQUEST_TIMEOUT = 10.0  # seconds
 
 
 async def check_web_routes(view: StoreView, nodes: Sequence[Node], checker: HostnameChecker) -> list[DoctorFinding]:
-    """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only."""
+    """Check DNS, proxy ports and the CA. Skip the checks if all hostnames are local-only, or have no order to wait for."""
     services = select_for_cluster_status(view, services_with_routes(view))
     routes = [route for service in services for route in explicit_web_routes(service.spec)]
-    hosts = public_hostnames(services)
+    deferred = {host for route in routes for host in list_deferred_hostnames(view, route)}
+    hosts = public_hostnames(services) - deferred
     if not hosts:
         return []
     prober = ProxyProber.from_view(view)

@@ -16,6 +16,7 @@ A certificate is renewed when the CA suggests (ARI, RFC 9773). Without a suggest
 after half if it is short-lived. Failures are retried with exponential backoff. Hostnames that fail validation are split into a
 separate certificate, so that they do not block the others. Changing the CA makes every certificate due. While a
 certificate is failing, reachability.py probes its hostnames, and brings the retry forward when one starts to reach the cluster.
+On a development node, deferral.py holds the first order back until then.
 
 A certificate that no route uses is not renewed. It is deleted once it has expired and `find_references` finds no rollback that
 needs it (manager/state/web/web_certificates.py).

@@ -15,7 +15,9 @@ from common.model import Cluster, Node, PreviewGroup, Service, WebCertificate
 from common.model.duty import Duty
 from manager.controllers.certificates import desired
 from manager.controllers.certificates.account import AcmeError
+from manager.controllers.certificates.deferral import FirstOrderGate
 from manager.controllers.certificates.persistence import update_certificate
+from manager.controllers.certificates.reachability import ReachabilityProbe
 from manager.controllers.runner import ONLY_KEY, Controller
 from manager.dispatcher.proxy_config import affected_proxy_object_ids
 from manager.state.stack_policy import owner_policy
@@ -89,9 +91,10 @@ class CertificateIssuer(Controller):
     max_concurrent = MAX_CONCURRENT_ORDERS
     serves_previews = False
 
-    def __init__(self, store: Store, vault: Vault) -> None:
+    def __init__(self, store: Store, vault: Vault, probe: ReachabilityProbe) -> None:
         self._store = store
         self._vault = vault
+        self._first_orders = FirstOrderGate(store, vault, probe)
         self._next_ari_check: dict[str, float] = {}
         self._retrying: set[str] = set()
 
@@ -111,6 +114,7 @@ class CertificateIssuer(Controller):
         certificate = view.get(WebCertificate, key)
         if certificate is None or bool(owner_policy(view, certificate).group) != self.serves_previews:
             self._next_ari_check.pop(key, None)
+            self._first_orders.forget(key)
             return None
         if await self._clean_up_records(view, certificate):
             return 0.0
@@ -125,7 +129,13 @@ class CertificateIssuer(Controller):
             )
             return BATCH_DELAY
 
-        delay = await self._order_if_slot_is_free(certificate)
+        return await self._order_unless_deferred(view, certificate)
+
+    async def _order_unless_deferred(self, view: StoreView, certificate: WebCertificate) -> float:
+        """Return the seconds until the next sync."""
+        delay = await self._first_orders.check(view, certificate)
+        if delay is None:
+            delay = await self._order_if_slot_is_free(certificate)
         return BATCH_DELAY if delay is None else min(delay, POLL_INTERVAL)
 
     async def _clean_up_records(self, view: StoreView, certificate: WebCertificate) -> bool:
@@ -195,8 +205,8 @@ class PreviewCertificateIssuer(CertificateIssuer):
     max_concurrent = MAX_CONCURRENT_PREVIEW_ORDERS
     serves_previews = True
 
-    def __init__(self, store: Store, vault: Vault) -> None:
-        super().__init__(store, vault)
+    def __init__(self, store: Store, vault: Vault, probe: ReachabilityProbe) -> None:
+        super().__init__(store, vault, probe)
         self._budget_lock = asyncio.Lock()
 
     async def _issue_or_record_failure(self, certificate: WebCertificate) -> float | None:

@@ -175,6 +175,7 @@ def record_issuance(
         failed_challenge="",
         rate_limited_until=EPOCH,
         is_dns_slow=False,
+        is_requested=False,
     )
 
 
@@ -212,6 +213,7 @@ def _schedule_retry(certificate: WebCertificate, now: datetime, error: AcmeError
         failed_challenge=error.failed_challenge or certificate.failed_challenge,
         retry_at=max(now + delay, limited_until),
         rate_limited_until=limited_until,
+        is_requested=False,
     )
 
 

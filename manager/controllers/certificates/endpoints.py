@@ -97,7 +97,8 @@ class WebSettingsApi(Endpoints):
             matches = [cert for cert in view.all(WebCertificate) if covers_hostname(names_in_use(view, cert), name)]
             if not matches:
                 raise NotFound(f"no ACME certificate found for {name}: list routes with `shoal web ls`")
-            return [PutObject(replace(cert, retry_at=EPOCH, renew_at=EPOCH)) for cert in matches], None
+            due = (replace(cert, retry_at=EPOCH, renew_at=EPOCH, is_requested=True) for cert in matches)
+            return [*map(PutObject, due)], None
 
         return await self._commit_and_respond(build)
 

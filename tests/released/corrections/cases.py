@@ -63,6 +63,7 @@ CORRECTIONS = {
     "initdb": Correction("Recreated volumes", "lost", "recreated", scenario=remove_node_with_project_files, workers=1),
     "lost-client": Correction("Interrupted one-off commands", wrong="lost", right="halfway"),
     "laptop-router": Correction("Routing laptops", "routed", "dropped", True, scenario=route_through_laptop),
+    "production-keys": Correction("Production's keys on a laptop", "problem", "working", is_development=True),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),
     "ipv6-client": Correction("Relayed clients", "neighbor", "outside", scenario=connect_over_ipv6),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),

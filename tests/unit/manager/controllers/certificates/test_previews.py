@@ -25,6 +25,7 @@ from manager.findings.route_problems import find_acme_problems
 from manager.state.web.certificate_budget import MAX_PREVIEW_ORDERS, WEEK, find_budget_wait
 from manager.store.base import DeleteObject, PutObject
 from manager.store.store import StateStore
+from manager.web_dns import HostnameChecker
 from tests.unit.manager.controllers.certificates.desired_state import (
     VAULT,
     certificate,
@@ -63,7 +64,7 @@ async def place_orders(store: StateStore, kind: type[CertificateIssuer] = Previe
     async def record_order(_store: object, _vault: object, ordered: WebCertificate) -> None:
         names.append(ordered.spec.name)
 
-    issuer = kind(store, VAULT)
+    issuer = kind(store, VAULT, HostnameChecker().probe_reachability)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(issuing, "obtain_acme_certificate", record_order)
         await asyncio.gather(*map(issuer.sync, issuer.start(store.view())))
