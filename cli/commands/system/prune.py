@@ -28,7 +28,7 @@ from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
-    from common.responses.registry import GarbageCollectionJson
+    from common.responses.registry import GarbageCollectionJson, PrunedImagesJson
 
 _COLLECT_PATH = "/shoal/v1/registry/collect"
 
@@ -87,7 +87,7 @@ def _describe_old_builds(session: CliSession) -> str:
 
 def _prune_old_builds(session: CliSession) -> int:
     """Return the number of bytes freed."""
-    report = delete_unpacked_builds(session.client)
+    report: PrunedImagesJson = delete_unpacked_builds(session.client)
     _print_removed("Images", report)
     return report["SpaceReclaimed"] + delete_registry_builds(session.client)
 

@@ -101,10 +101,10 @@ async def test_hostname_reaches_the_cluster_only_if_the_proxy_responds(monkeypat
     async with cluster_view(SHOP) as view:
         for response, reaches in (("another site", False), (ProxyProber.from_view(view).marker, True)):
             monkeypatch.setattr(ProxyProber, "_fetch_response", AsyncMock(return_value=response))
-            assert await checker.probe_reachability(view, SHOP) == (reaches, set())
+            assert await checker.probe_reachability(view, SHOP) == (reaches, set(), reaches)
 
         monkeypatch.setattr(ProxyProber, "_fetch_response", AsyncMock(side_effect=TimeoutError))
-        assert await checker.probe_reachability(view, SHOP) == (False, {LOOPBACK})
+        assert await checker.probe_reachability(view, SHOP) == (False, {LOOPBACK}, True)
 
 
 async def test_local_hostnames_are_not_resolved() -> None:
