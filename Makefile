@@ -27,7 +27,7 @@ LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
     cluster_host_changes cluster_lock cluster_members cluster_over_ssh cluster_recovery compose_commands compose_parity \
     compose_push data_path database database_replication demo development_keys development_up disk_space encryption etcd_cluster \
     etcd_faults failover_offline followed_builds killed_client lab lab_scenario lost_tasks manual manual_cluster \
-    opening_examples preview_absent_node preview_builds preview_isolation preview_web project_paths rebalance reboot \
+    notify_outage opening_examples preview_absent_node preview_builds preview_isolation preview_web project_paths rebalance reboot \
     remote_containers returning_nodes shared_cache ssh two_server_fencing up_cluster up_transfer upgrade vpn_sidecar web_cluster) \
     tests/comparison/test_comparison.py tests/soak/chaos tests/soak/kills
 # The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.

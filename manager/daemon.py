@@ -16,9 +16,11 @@ import structlog
 from aiohttp import web
 
 from common.aio.duties import duty_ledger
+from common.aio.supervise import run_with_restarts
 from common.disk_settings import parse_image_retention
 from common.errors import NoSpace, Unavailable
 from common.identity import NodeIdentity
+from common.identity.client import ManagerClient
 from common.identity.manager_start import ManagerStartParams
 from common.identity.tls import NodeTlsContexts
 from common.log import set_log_node
@@ -35,7 +37,10 @@ from manager.api.stacks.followed_name import FollowedNameApi
 from manager.context import Context
 from manager.controllers.all import all_controllers
 from manager.controllers.certificates.endpoints import WebSettingsApi
+from manager.controllers.notifications.delivery import send_notification
 from manager.controllers.notifications.endpoints import AlertReceiversApi
+from manager.controllers.notifications.outage import OutageNotifier
+from manager.controllers.notifications.outage_peers import query_outage_reports
 from manager.controllers.overdue_duties import publish_overdue_duties
 from manager.controllers.registry_credentials.endpoints import RegistryCredentialsApi
 from manager.controllers.runner import run_controllers
@@ -167,6 +172,7 @@ async def _serve(
             store, backend.group, dispatcher, driver, histograms, backend.raft_stats, backend.transport_stats
         )
         backup = ClusterBackupEndpoints(store, vault, settings, identity.node_id)
+        outages = await stack.enter_async_context(_open_outage_notifier(context, tls, settings.root))
         group = await stack.enter_async_context(asyncio.TaskGroup())
         group.create_task(run_periodic_gc(), name="gc")
         group.create_task(_record_store(settings.root, location, store, identity), name="store record")
@@ -179,6 +185,7 @@ async def _serve(
         controllers = partial(all_controllers, context, daemon, capture, settings.replace_managers_after)
         group.create_task(run_controllers(store, controllers, histograms.observe_sync), name="controllers")
         group.create_task(publish_overdue_duties(store, identity.node_id, duty_ledger()), name="overdue duties")
+        group.create_task(run_with_restarts("outage alerts", outages.run), name="outage alerts")
         if tls is None:
             group.create_task(_bootstrap(store, identity.node_id, settings), name="bootstrap")
         else:
@@ -186,7 +193,7 @@ async def _serve(
                 _detect_missed_migration(settings.root, location, store, backend.group, identity, tls),
                 name="store location",
             )
-            tls_routes = tls_port_routes(backend, context, migration, metrics, tickets)
+            tls_routes = tls_port_routes(backend, context, migration, metrics, tickets, outages)
             peer_app = create_peer_app(tls_routes, context, identity.cluster_id)
             add_daemon_token(peer_app, start.daemon_token)
             peer_app.on_shutdown.append(dispatcher.close_all_sessions)
@@ -221,9 +228,10 @@ def tls_port_routes(
     migration: StoreMigrationEndpoints,
     metrics: MetricsEndpoint,
     tickets: AuthTicketsApi,
+    outages: OutageNotifier,
 ) -> list[web.RouteDef]:
     """Return the routes of the TLS port, except for certificate issuance. The port's middleware controls access to them."""
-    shared = chain.from_iterable(api.routes() for api in (context.dispatcher, metrics, tickets))
+    shared = chain.from_iterable(api.routes() for api in (context.dispatcher, metrics, tickets, outages))
     return [*backend.routes, *peer_routes(context), *migration.peer_routes(), *shared]
 
 
@@ -289,6 +297,15 @@ async def _connect_to_managers(
     managers = RemoteManagersClient(leader, addresses, lambda: tls.client)
     async with managers.open():
         yield managers
+
+
+@asynccontextmanager
+async def _open_outage_notifier(
+    context: Context, tls: NodeTlsContexts | None, root: Path
+) -> AsyncIterator[OutageNotifier]:
+    async with ManagerClient(lambda: tls.client if tls else None) as client:
+        query_managers = partial(query_outage_reports, context, client)
+        yield OutageNotifier(context, send_notification, query_managers, root / "outage-alerts.json")
 
 
 async def _detect_missed_migration(

@@ -65,6 +65,7 @@ from worker.api.cluster import address, cluster, remote_access, store_certificat
 from worker.api.cluster_listener import ClusterApiListener
 from worker.api.containers import archive, execs, logs, port_forward, stats, streams
 from worker.api.containers.containers import routes as container_routes
+from worker.api.diagnostics.reporter import REPORTED_CHECKS, FailedCheckReporter
 from worker.api.diagnostics.runner import NodeDoctor
 from worker.api.docker_listener import DockerSocketListener
 from worker.api.gitops import git_project
@@ -245,6 +246,7 @@ class WorkerDaemon:
             get_proxy_pid=lambda: self._proxy.processes.pid,
             claim_forwarding=self._networks.forwarding.claim,
         )
+        self._failed_checks = FailedCheckReporter(partial(self._checker.run_selected_checks, REPORTED_CHECKS))
         self._session = self._create_session()
 
     def _list_component_findings(self) -> list[DoctorFinding]:
@@ -405,6 +407,7 @@ class WorkerDaemon:
                 self._disk_hangs,
                 self._node_health,
                 OverdueDutyReporter(duty_ledger()),
+                self._failed_checks,
                 self._membership,
             ],
             wait_for_proxy=self._proxy.wait_applied,
@@ -464,6 +467,7 @@ class WorkerDaemon:
             group.create_task(self._proxy.run(), name="proxy")
             group.create_task(run_with_restarts("reset connections", self._resetter.run), name="reset connections")
             group.create_task(run_with_restarts("probe backends", self._backend_filter.run), name="probe backends")
+            group.create_task(run_with_restarts("node checks", self._failed_checks.run), name="node checks")
             group.create_task(run_with_restarts("node health", self._node_health.run), name="node health")
             group.create_task(run_with_restarts("remove volumes", self._volume_remover.run), name="remove volumes")
             group.create_task(run_with_restarts("remove previews", self._preview_remover.run), name="remove previews")

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from common.responses.notifications import ReceiverJson, ReceiverTestJson
 
 _RECEIVERS_PATH = "shoal/v1/cluster/receivers"
-_RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail")
+_RECEIVER_TYPES = ("webhook", "slack", "ntfy", "mail", "heartbeat")
 _TOPICS = (
     "services",
     "nodes",
@@ -51,6 +51,7 @@ _TOPICS = (
         "shoal notify add ops https://hooks.example.com/shoal",
         "shoal notify add chat - < slack-webhook.txt",
         "shoal notify add phone https://ntfy.sh/my-topic --only nodes --only quorum",
+        "shoal notify add alive - --as heartbeat < ping-url.txt",
         "shoal notify add releases - --only deployed --only deploys < slack-webhook.txt",
         "shoal notify add anna smtp://shoal@mail.example.com --from shoal@example.com --to anna@example.com "
         "--password-file password.txt",
@@ -87,7 +88,10 @@ def add(
     to: tuple[str, ...],
     password_file: str,
 ) -> None:
-    """Webhook URLs are secrets, like passwords: use - to read the address from STDIN. Both are stored encrypted."""
+    """Webhook URLs are secrets, like passwords: use - to read the address from STDIN. Both are stored encrypted.
+
+    A heartbeat receiver gets no alerts. The leader calls its URL every minute, so that an outside monitor can report the silence.
+    """
     if address == password_file == "-":
         raise click.UsageError(
             "cannot read both the address and the password from STDIN: pass a file to --password-file"
@@ -111,13 +115,19 @@ def add(
     print(name)
 
 
+def _format_filter(receiver: ReceiverJson, names: list[str]) -> str:
+    if receiver["Spec"]["Form"] == "heartbeat":
+        return "none"
+    return ", ".join(names) or "all"
+
+
 COLUMNS: ColumnsOf[ReceiverJson] = {
     "ID": ("ID", lambda r: r["ID"]),
     "Name": ("NAME", lambda r: r["Spec"]["Name"]),
     "Form": ("TYPE", lambda r: r["Spec"]["Form"]),
     "Server": ("SERVER", lambda r: escape_control_chars(r["Server"])),
-    "Topics": ("TOPICS", lambda r: ", ".join(r["Spec"]["Topics"]) or "all"),
-    "Stacks": ("STACKS", lambda r: ", ".join(r["Spec"]["Stacks"]) or "all"),
+    "Topics": ("TOPICS", lambda r: _format_filter(r, r["Spec"]["Topics"])),
+    "Stacks": ("STACKS", lambda r: _format_filter(r, r["Spec"]["Stacks"])),
     "Faults": ("ALERTS", lambda r: str(len(r["Faults"]))),
     "Status": ("STATUS", format_retry_status),
     "CreatedAt": ("CREATED", lambda r: format_timestamp_age(r.get("CreatedAt"))),

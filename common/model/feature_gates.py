@@ -79,6 +79,7 @@ STRICT_STACKS = (
 )
 GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
 SIDECARS = "sidecar groups"  # an older manager would separate them, and an older node would not order their stops
+HEARTBEAT_RECEIVERS = "heartbeat receivers"  # an older leader would post alerts to the URL, and send no heartbeats
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -120,6 +121,7 @@ SUPPORTED_FEATURES = [
     SYNC_JOURNALS,
     FORMER_SERVICES,
     DEPLOY_ANNOUNCEMENTS,
+    HEARTBEAT_RECEIVERS,
     PREVIEWS,
     STRICT_STACKS,
     SIDECARS,

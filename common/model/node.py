@@ -75,6 +75,15 @@ class HostedRepository(Spec, frozen=True, kw_only=True):
     size: int = 0
 
 
+class NodeCheckFailure(Spec, frozen=True, kw_only=True):
+    """Records an error or warning from a node's own doctor checks."""
+
+    topic: str
+    level: str
+    text: str
+    remedy: str = ""
+
+
 class NodeDescription(Spec, frozen=True, kw_only=True):
     """Holds what a worker reports about itself at the start of a session and on every change.
 
@@ -125,6 +134,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     - `volume_pool_failed`: XFS has shut its volume pool down. The node disconnects after reporting this.
     - `is_leaving`: it is about to leave the cluster, so its silence is no stall.
     - `overdue_duties`: the daemon's duties that keep failing or make no progress.
+    - `failed_checks`: of its disks and certificates; None for an earlier release, and until they have first run.
     - `certificate_expiry`: when the certificate that it holds expires, in Unix seconds; 0 for an earlier release.
     - `from_backup`: the description was restored from a cluster backup, and the node has not connected since.
     """
@@ -184,6 +194,7 @@ class NodeDescription(Spec, frozen=True, kw_only=True):
     volume_pool_failed: bool = False
     is_leaving: bool = False
     overdue_duties: list[OverdueDuty] = []
+    failed_checks: list[NodeCheckFailure] | None = None
     certificate_expiry: int = 0
     from_backup: bool = False
     devices: list[str] | None = None
@@ -265,15 +276,6 @@ class AttachedContainer(Spec, frozen=True, kw_only=True):
     names: list[str] = []
 
 
-class NodeCheckFailure(Spec, frozen=True, kw_only=True):
-    """Records an error or warning from a node's own doctor checks."""
-
-    topic: str
-    level: str
-    text: str
-    remedy: str = ""
-
-
 class Node(Object, frozen=True, kw_only=True):
     """Stores a node.
 
@@ -285,7 +287,7 @@ class Node(Object, frozen=True, kw_only=True):
     - `certified_until`: the expiry of its newest certificate, or EPOCH if it was not recorded (manager/api/cluster/ca.py).
     - `instance`: identifies the daemon process of the last session. A change may mean that another machine has the same identity.
     - `respecified_at`: the object version on which the last user change to `spec` was based.
-    - `failed_checks`: the result of the last poll for notifications (manager/controllers/notifications/active_alerts.py).
+    - `failed_checks`: the result of the last poll for notifications, if its description has none.
     - `overdue_leader_duties`: written by its manager as the leader, and outdated once it no longer leads.
     """
 

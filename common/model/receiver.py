@@ -10,10 +10,11 @@ from common.model.base import EPOCH, Object, Spec
 from common.model.service import SECOND
 
 DEPLOYED_TOPIC = "deployed"  # it has no alerts, and reaches only the receivers that name it
+HEARTBEAT = "heartbeat"  # the form of a receiver that gets a call every minute, and no notifications
 
 
 class ReceiverSpec(Spec, omit_defaults=False, frozen=True, kw_only=True):
-    """Configures a receiver. `form` is webhook, slack, ntfy or mail.
+    """Configures a receiver. `form` is webhook, slack, ntfy, mail or heartbeat.
 
     `topics` and `stacks` filter alerts if they are not empty. `after` is how long an alert must last before it is sent, in
     nanoseconds.

@@ -13,6 +13,7 @@ import msgspec
 
 from common.identity.certificate import Certificate
 from common.model.base import EngineSpec
+from common.model.node import NodeCheckFailure
 from common.protocol.doctor import FORWARDING_BLOCKED, NetworkDifference
 
 CHECKUP_PATH = "/shoal/v1/checkup"  # on the daemon's socket
@@ -105,6 +106,12 @@ async def await_doctor_check(topic: str, check: Awaitable[list[DoctorFinding]]) 
 
 def finding_for_failed_check(topic: str, reason: str) -> DoctorFinding:
     return DoctorFinding(level=UNKNOWN, topic=topic, text=f"the {topic} check could not run: {reason}")
+
+
+def select_failed_checks(results: Iterable[DoctorFinding]) -> Iterator[NodeCheckFailure]:
+    for result in results:
+        if result.level in (ERROR, WARNING):
+            yield NodeCheckFailure(topic=result.topic, level=result.level, text=result.text, remedy=result.next)
 
 
 def sort_findings(findings: Iterable[DoctorFinding]) -> list[DoctorFinding]:

@@ -231,6 +231,7 @@ def _description_json(raw: Json) -> Json:
         "FromBackup",
         "IsLeaving",
         "OverdueDuties",
+        "FailedChecks",
         "CertificateExpiry",
     ):
         raw.pop(name, None)

@@ -16,7 +16,8 @@ from manager.controllers.compose_imports import ComposeImportController
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import ManagerMembershipController
 from manager.controllers.notifications.announcer import DeployAnnouncer
-from manager.controllers.notifications.delivery import send_notification
+from manager.controllers.notifications.delivery import send_heartbeat, send_notification
+from manager.controllers.notifications.heartbeats import HeartbeatSender
 from manager.controllers.notifications.notifier import AlertNotifier, AlertRecorder
 from manager.controllers.registry_credentials.refresher import RegistryCredentialRefresher
 from manager.controllers.requests.controller import RequestFailureController
@@ -52,6 +53,7 @@ def all_controllers(
         AlertRecorder(context),
         AlertNotifier(context, send_notification),
         DeployAnnouncer(context, send_notification),
+        HeartbeatSender(context, send_heartbeat),
         CertificatePlanner(context.store),
         CertificateIssuer(context.store, context.vault, context.hostname_checker.probe_reachability),
         PreviewCertificateIssuer(context.store, context.vault, context.hostname_checker.probe_reachability),

@@ -8,7 +8,6 @@ from typing import Any
 
 from common.model import (
     Node,
-    Receiver,
     Service,
     Stack,
     VolumePlacement,
@@ -21,7 +20,7 @@ from manager.findings.cluster import cluster_findings
 from manager.findings.disks import full_disk_findings
 from manager.findings.expiry import UnsealSecret
 from manager.findings.finding import Finding, SubjectType
-from manager.findings.nodes import ingress_findings, node_findings, probe_findings
+from manager.findings.nodes import ingress_findings, list_failed_checks, node_findings, probe_findings
 from manager.findings.overdue import service_overdue_findings
 from manager.findings.separate_alerts import with_separate_alert
 from manager.findings.services import service_findings
@@ -83,9 +82,8 @@ class Finder:
         """Return the findings that affect the cluster's status."""
         subjects = list_production_subjects(self._view)
         findings = [finding for subject in subjects for finding in self.check_subject(subject)]
-        if self._view.count(Receiver):  # otherwise nodes are not polled, and their results are outdated
-            for node in self._view.all(Node):
-                findings += probe_findings(node, node.failed_checks)
+        for node in self._view.all(Node):
+            findings += probe_findings(node, list_failed_checks(self._view, node))
         return order_findings([*findings, *self.check_cluster()])
 
     def check_applications(self, subjects: Sequence[Subject]) -> list[Finding]:

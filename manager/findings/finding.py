@@ -29,8 +29,8 @@ class Category(Enum):
 
     FAULT = auto()  # everywhere
     PROGRESS = auto()  # part of every deploy, so it causes no notification
-    PROBE = auto()  # everywhere, but `status` has the notifier's last poll, whereas `doctor` queries the nodes
-    OUTAGE = auto()  # everywhere but in notifications, which need a working store
+    PROBE = auto()  # everywhere, but `status` has the nodes' last reports, whereas `doctor` queries the nodes
+    OUTAGE = auto()  # everywhere, but its alert cannot come from the leader (notifications/outage.py)
     ADVICE = auto()  # nothing has failed, so `doctor` reports it, and `status` at most as a notice
 
 

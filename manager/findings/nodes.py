@@ -7,9 +7,10 @@ from collections.abc import Iterable, Iterator
 from common.host.firewall.config import SETUP_COMMAND
 from common.model import (
     Node,
+    Receiver,
 )
 from common.model.node import NodeCheckFailure
-from common.protocol.checkup import ERROR, WARNING, DoctorFinding
+from common.protocol.checkup import ERROR, WARNING, DoctorFinding, select_failed_checks
 from manager.findings.cut_off import cut_off_finding
 from manager.findings.disks import READ_ONLY_REMEDY, disk_findings
 from manager.findings.finding import Category, Finding, Kind
@@ -79,11 +80,16 @@ def ingress_findings(node: Node, *, has_routes: bool) -> Iterator[Finding]:
         yield Finding(Kind.NODE_PROXY, WARNING, node_name(node), text, PORT_CONFLICT_HINT)
 
 
-def select_failed_checks(report: Iterable[DoctorFinding]) -> Iterator[NodeCheckFailure]:
-    """Yield the results of the node's own checks that have a kind. Only `doctor` shows the others."""
-    for result in report:
-        if result.topic in _PROBE_KINDS and result.level in (ERROR, WARNING):
-            yield NodeCheckFailure(topic=result.topic, level=result.level, text=result.text, remedy=result.next)
+def select_probed_failures(report: Iterable[DoctorFinding]) -> list[NodeCheckFailure]:
+    """Return the results of the node's own checks that have a kind. Only `doctor` shows the others."""
+    return [failure for failure in select_failed_checks(report) if failure.topic in _PROBE_KINDS]
+
+
+def list_failed_checks(view: StoreView, node: Node) -> list[NodeCheckFailure]:
+    """Return what the node reports. A node of an earlier release is polled instead, but only while a receiver exists."""
+    if node.description.failed_checks is not None:
+        return node.description.failed_checks
+    return node.failed_checks if view.count(Receiver) else []
 
 
 def probe_findings(node: Node, failures: Iterable[NodeCheckFailure]) -> Iterator[Finding]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from common.errors import ShoalError, Unavailable
+from common.masking import mask_credentials
 from common.protocol.checkup import ERROR
 from manager.context import Context
 from manager.findings.finding import Finding, Kind
@@ -24,6 +25,13 @@ async def check_store(context: Context) -> Finding | None:
         remedy = _QUORUM_REMEDY if lacks_quorum else _BACKEND_REMEDY
         return Finding(Kind.STORE, ERROR, "", f"store unavailable: {error.message}", remedy)
     return None
+
+
+def describe_store_outage(failure: Finding, manager: str) -> str:
+    """Word the failure for an alert. A manager cannot determine whether the others have a quorum without it."""
+    if failure.remedy == _QUORUM_REMEDY:
+        return f"the managers have lost their quorum, unless manager {manager} is only cut off from the others"
+    return mask_credentials(f"manager {manager}: {failure.text}")
 
 
 def add_store_failure(findings: list[Finding], failure: Finding | None) -> list[Finding]:

@@ -7,6 +7,7 @@ import asyncio
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 from aiohttp import web
 
@@ -16,6 +17,7 @@ from manager.api.access.tickets import AuthTicketsApi
 from manager.api.server import create_peer_app
 from manager.auth.ca.authorizer import NODE_PATHS, PUBLIC_PATHS
 from manager.controllers.members import StandaloneConsensusGroup
+from manager.controllers.notifications.outage import OutageNotifier
 from manager.daemon import tls_port_routes
 from manager.dispatcher.remote.managers import NoRemoteManagers
 from manager.log_backend import open_store_log
@@ -44,8 +46,9 @@ def stubbed_manager_app(server: Manager, directory: Path) -> web.Application:
         backend.transport_stats,
     )
     tickets = AuthTicketsApi(NoRemoteManagers(server.store))
+    outages = OutageNotifier(context, AsyncMock(), AsyncMock(), settings.root / "outage")
     routes = tls_port_routes(
-        backend, context, StoreMigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets
+        backend, context, StoreMigrationEndpoints(server.store, settings, MANAGER_ID), metrics, tickets, outages
     )
     return stub_handlers(create_peer_app(routes, context, CLUSTER))
 
@@ -87,12 +90,12 @@ async def _update_docs() -> None:
     PORTS_DOC.write_text(PORTS_DOC.read_text().replace(documented_access_table(), table))
 
 
-if __name__ == "__main__":
-    asyncio.run(_update_docs())
-
-
 def allowed_callers_for_path(path: str) -> str:
     """Return which callers may use the path, in the terms of docs/reference/security.md."""
     if path in PUBLIC_PATHS:
         return "anybody"
     return "nodes" if path in NODE_PATHS else "managers"
+
+
+if __name__ == "__main__":
+    asyncio.run(_update_docs())

@@ -40,6 +40,10 @@ class NotificationSink:
         )
         return web.Response(text="taken")
 
+    async def handle_heartbeat(self, request: web.Request) -> web.Response:
+        self.record_message(heartbeat=request.path_qs)
+        return web.Response(text="OK")
+
     async def handle_smtp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Implement enough of RFC 5321 to receive one message."""
         to: list[str] = []
@@ -61,6 +65,7 @@ class NotificationSink:
     async def serve(self) -> None:
         app = web.Application()
         app.router.add_post("/{path:.*}", self.handle_http)
+        app.router.add_get("/{path:.*}", self.handle_heartbeat)
         runner = web.AppRunner(app, access_log=None)
         await runner.setup()
         await web.TCPSite(runner, "127.0.0.1", 0).start()

@@ -20,6 +20,7 @@ const FORMATS = [
   ["webhook", "JSON webhook"],
   ["slack", "Slack, Mattermost, Discord"],
   ["ntfy", "ntfy"],
+  ["heartbeat", "Heartbeat for an outside monitor"],
 ] as const;
 
 async function addReceiver(request: ReceiverRequest): Promise<void> {
@@ -67,14 +68,15 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
   const [topics, setTopics] = useState<string[]>([]);
   const [stacks, setStacks] = useState("");
   const isEmail = isSmtpUrl(address);
+  const isHeartbeat = !isEmail && format === "heartbeat";
 
   const delivery = isEmail ? { From: from.trim(), To: splitList(to), Form: "" } : { From: "", To: [], Form: format };
   const request: ReceiverRequest = {
     Name: name.trim(),
     Address: address.trim(),
     Password: password,
-    Topics: topics,
-    Stacks: splitList(stacks),
+    Topics: isHeartbeat ? [] : topics,
+    Stacks: isHeartbeat ? [] : splitList(stacks),
     ...delivery,
   };
   const submit = async (): Promise<void> => {
@@ -101,8 +103,23 @@ export function AddReceiverDialog({ onClose }: { onClose: () => void }) {
           <SelectField name="Form" label="Format" options={FORMATS} value={format} onChange={setFormat} />
         )}
         <TextField secret name="Password" label="Password or token (optional)" value={password} onInput={setPassword} />
-        <TopicsField topics={topics} onChange={setTopics} />
-        <TextField name="Stacks" label="Limit to these stacks" placeholder="all" value={stacks} onInput={setStacks} />
+        {isHeartbeat ? (
+          <p>
+            The cluster calls this URL every minute while it has a leader, and sends it no alerts. Have a monitor such
+            as healthchecks.io or Uptime Kuma report when the calls stop.
+          </p>
+        ) : (
+          <>
+            <TopicsField topics={topics} onChange={setTopics} />
+            <TextField
+              name="Stacks"
+              label="Limit to these stacks"
+              placeholder="all"
+              value={stacks}
+              onInput={setStacks}
+            />
+          </>
+        )}
         <EquivalentCommand lines={[addReceiverCommand(request)]} />
       </Form>
     </Dialog>

@@ -11,7 +11,7 @@ import { runWithToast } from "../ui/toast";
 import { isNarrow } from "../ui/viewport";
 import { AddReceiverDialog } from "./add";
 import "./notifications.css";
-import { RECEIVERS_PATH, type Receiver, deliveryHealth, topicName } from "./receivers";
+import { RECEIVERS_PATH, type Receiver, deliveryHealth, describeSubscription } from "./receivers";
 
 const receiverPath = ({ Spec }: Receiver): string => `${RECEIVERS_PATH}/${encodeURIComponent(Spec.Name)}`;
 
@@ -65,7 +65,7 @@ export default function Notifications() {
               { title: "Server", sortKey: ({ Server }) => Server, cell: ({ Server }) => Server, minViewport: "wide" },
               {
                 title: "Topics",
-                cell: ({ Spec }) => [...Spec.Topics.map(topicName), ...Spec.Stacks].join(", ") || "all alerts",
+                cell: describeSubscription,
                 minViewport: "wide",
               },
               { title: "Delivery", status: deliveryHealth },

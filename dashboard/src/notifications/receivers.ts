@@ -68,3 +68,8 @@ export function addReceiverCommand(request: ReceiverRequest): string {
 export function deliveryHealth({ Trouble }: Receiver): Health {
   return Trouble ? { tone: "bad", label: "failing", reason: Trouble } : { tone: "good", label: "healthy", reason: "" };
 }
+
+export function describeSubscription({ Spec }: Receiver): string {
+  if (Spec.Form === "heartbeat") return "heartbeat every minute";
+  return [...Spec.Topics.map(topicName), ...Spec.Stacks].join(", ") || "all alerts";
+}

@@ -1,8 +1,8 @@
 """Tracks the active alerts incrementally, so that the work per change does not grow with the cluster.
 
 A subject is checked when it changes, and on every poll while it has findings. Each poll also checks a few others in turn, because
-time or another object can cause a finding. Checks that must run on a node are collected by polling the nodes, and
-are stored when they change, so that `status` shows them on every manager.
+time or another object can cause a finding. Nodes report their own checks in their descriptions. Those of earlier
+releases are polled, and the results are stored when they change, so that `status` shows them on every manager.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from manager.controllers.notifications.alert_rules import (
 from manager.dispatcher.proxy_config import services_with_routes
 from manager.findings.finder import Finder, Subject, create_finder, list_subjects
 from manager.findings.finding import Finding
-from manager.findings.nodes import probe_findings, select_failed_checks
+from manager.findings.nodes import probe_findings, select_probed_failures
 from manager.findings.verdict import public_hostnames
 from manager.state.lookup import node_name
 from manager.state.services.health import HEALTHY
@@ -60,7 +60,7 @@ class AlertTracker:
         return build_alerts(chain(finder.check_cluster(), *self._findings.values(), *self._probe_findings.values()))
 
     def reporting_nodes(self) -> Collection[str]:
-        """Return the names of the nodes that have reported their findings."""
+        """Return the names of the nodes that have responded to a poll."""
         view = self._context.store.view()
         return {node_name(node) for id in self._probe_findings if (node := view.get(Node, id))}
 
@@ -77,6 +77,9 @@ class AlertTracker:
             if subject is None:
                 continue
             findings = finder.check_subject(subject)
+            if isinstance(subject, Node) and subject.description.failed_checks is not None:
+                findings += probe_findings(subject, subject.description.failed_checks)
+                self._probe_findings.pop(subject.id, None)
             is_unsettled = isinstance(subject, Service) and finder.assess(subject).health.state != HEALTHY
             if findings or is_unsettled:
                 self._findings[key] = findings
@@ -89,7 +92,8 @@ class AlertTracker:
         view = self._context.store.view()
         semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
         self._probe_findings = {id: findings for id, findings in self._probe_findings.items() if view.get(Node, id)}
-        polls = (self._poll_node(node, semaphore) for node in view.all(Node) if node.status.state != "down")
+        older = (node for node in view.all(Node) if node.description.failed_checks is None)
+        polls = (self._poll_node(node, semaphore) for node in older if node.status.state != "down")
         await asyncio.gather(self._poll_routes(), *polls)
 
     async def _poll_routes(self) -> None:
@@ -106,8 +110,9 @@ class AlertTracker:
         if not isinstance(report, wire.NetworkReport) or not report.finished_at:
             return
 
-        failures = [*select_failed_checks(report.findings)]
+        failures = select_probed_failures(report.findings)
         self._probe_findings[node.id] = [*probe_findings(node, failures)]
+        self._dirty[Node, node.id] = None  # its own report may have arrived in the meantime
         if failures != node.failed_checks:
             record = partial(replace, failed_checks=failures)
             with suppress(ShoalError):  # retried on the next poll

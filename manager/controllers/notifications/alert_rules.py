@@ -100,7 +100,7 @@ def _describe_sync_resolution(view: StoreView, alert: Alert) -> str:
 def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collection[str]) -> str:
     """Describe how an inactive alert was resolved, or return "" if that is not confirmed yet.
 
-    `reporting` holds the names of the nodes that have reported their findings.
+    `reporting` holds the names of the nodes that have responded to a poll.
     """
     if alert.subject.endswith(_LABEL_SUFFIXES):
         return f"resolved: {_remove_credentials(alert.text)}"  # an earlier release may have stored it
@@ -124,7 +124,8 @@ def alert_resolution_message(view: StoreView, alert: Alert, reporting: Collectio
     node = next(iter(view.find(Node, "hostname", alert.subject)), None)
     if node is None:
         return f"node {alert.subject} was removed"
-    confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else alert.subject in reporting
+    has_reported = node.description.failed_checks is not None or alert.subject in reporting
+    confirmed = node.status.state == "ready" if alert.topic in (NODES, WEB) else has_reported
     return f"node {alert.subject}: {_RESOLUTION_MESSAGES[alert.topic]}" if confirmed else ""
 
 

@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from common.model import EPOCH, SECOND, Alert, Receiver, ReceiverSpec
+from common.model.receiver import HEARTBEAT
 from common.protocol.checkup import ERROR, LEVELS
 from manager.findings.finding import LOSSES, SERVICES
 from manager.state.stack_policy import (
@@ -66,7 +67,7 @@ def debounce_alerts(
     active = {
         key: alert
         for key, alert in alerts.items()
-        if _is_subscribed(receiver.spec, alert, find_policy(alert.stack))
+        if is_subscribed(receiver.spec, alert, find_policy(alert.stack))
         and not _outlasts_outage(receiver.alerts.get(key), alert)
     }
     expired = debouncer.update_and_find_resolved(active, receiver.alerts, now, after)
@@ -85,7 +86,9 @@ def debounce_alerts(
     return stored
 
 
-def _is_subscribed(spec: ReceiverSpec, alert: Alert, policy: StackPolicy) -> bool:
+def is_subscribed(spec: ReceiverSpec, alert: Alert, policy: StackPolicy) -> bool:
+    if spec.form == HEARTBEAT:
+        return False
     if spec.topics and alert.topic not in spec.topics:
         return False
     return is_subscribed_to_stack(spec, alert.stack, policy)

@@ -15,6 +15,7 @@ from yarl import URL
 from common.aio.bounded_reads import read_first_bytes
 from common.errors import ShoalError, Unavailable
 from common.masking import sanitize_line
+from common.model.receiver import HEARTBEAT
 from common.net import tls_trust
 from common.net.error_messages import describe_request_error
 from common.net.outbound import outbound_request
@@ -25,14 +26,34 @@ SEND_TIMEOUT = 15.0  # seconds per HTTP request or SMTP command
 _MAX_RESPONSE_LENGTH = 200  # characters shown to the user
 _MAX_RESPONSE_BYTES = 16 << 10  # more than an echoed address, because a truncated secret would not be masked
 _SMTP_OK = 250
+_UNKNOWN_CHECK = "OK (not found)"  # healthchecks.io sends this body with status 200
 
 
 async def send_notification(format_name: str, target: NotificationDestination, message: Notification) -> str:
     """Send a notification and return the server's response. Raises Unavailable if it is not accepted."""
-    try:
+    if format_name == HEARTBEAT:  # for a test
+        return await send_heartbeat(target)
+    with _masking_errors(target):
         if format_name == MAIL:
             return _sanitize(target, await asyncio.to_thread(_send_email, target, message))
-        return _sanitize(target, await _send_http(format_name, target, message))
+        url, content = build_webhook_request(format_name, target, message)
+        return _sanitize(target, await _send_http(target, url, msgspec.json.encode(content)))
+
+
+async def send_heartbeat(target: NotificationDestination) -> str:
+    """Call the URL with GET, because Uptime Kuma 1 may reject other methods. Returns and raises like `send_notification`."""
+    with _masking_errors(target):
+        summary = await _send_http(target, target.url)
+        if summary.endswith(_UNKNOWN_CHECK):
+            raise Unavailable(f"{display_address(target)} does not know this URL: {summary}")
+        return _sanitize(target, summary)
+
+
+@contextmanager
+def _masking_errors(target: NotificationDestination) -> Iterator[None]:
+    """Convert delivery errors to Unavailable, without the destination's secrets."""
+    try:
+        yield
     except (aiohttp.ClientError, OSError, smtplib.SMTPException, ValueError) as error:
         reason = "timed out" if isinstance(error, TimeoutError) else describe_request_error(error)
         raise Unavailable(
@@ -46,11 +67,16 @@ def _sanitize(target: NotificationDestination, text: str, max_length: int = _MAX
     return sanitize_line(target.redact(text))[:max_length]
 
 
-async def _send_http(form: str, target: NotificationDestination, message: Notification) -> str:
-    url, content = build_webhook_request(form, target, message)
-    headers, data = {"Content-Type": "application/json", **_auth_header(target)}, msgspec.json.encode(content)
+async def _send_http(target: NotificationDestination, url: URL, payload: bytes | None = None) -> str:
+    """Post the JSON payload, or send a GET request if there is none."""
+    method = "GET"
+    headers = _auth_header(target)
+    if payload is not None:
+        method = "POST"
+        headers["Content-Type"] = "application/json"
+
     async with outbound_request(
-        "POST", url.with_user(None), timeout=SEND_TIMEOUT, data=data, headers=headers
+        method, url.with_user(None), timeout=SEND_TIMEOUT, data=payload, headers=headers
     ) as response:
         body = (await read_first_bytes(response.content, _MAX_RESPONSE_BYTES)).decode(errors="replace")
         if response.status in range(300, 400):

@@ -10,8 +10,10 @@ from yarl import URL
 
 from common.errors import InvalidArgument
 from common.masking import MASK
+from common.model.receiver import HEARTBEAT
 
-WEBHOOK, SLACK, NTFY, MAIL = NOTIFICATION_FORMATS = ("webhook", "slack", "ntfy", "mail")
+WEBHOOK, SLACK, NTFY, MAIL = "webhook", "slack", "ntfy", "mail"
+NOTIFICATION_FORMATS = (WEBHOOK, SLACK, NTFY, MAIL, HEARTBEAT)
 DEFAULT_PORTS = {"http": 80, "https": 443, "smtp": 587, "smtps": 465}
 MAX_FIELD_LENGTH = 4000  # characters in an address or password
 MAX_RECIPIENTS = 50

@@ -16,8 +16,8 @@ from common.errors import Conflict, InvalidArgument, errors_of_field
 from common.ids import random_object_id
 from common.model import SECOND, Receiver, ReceiverSpec
 from common.model.base import Spec
-from common.model.feature_gates import DEPLOY_ANNOUNCEMENTS
-from common.model.receiver import DEPLOYED_TOPIC
+from common.model.feature_gates import DEPLOY_ANNOUNCEMENTS, HEARTBEAT_RECEIVERS
+from common.model.receiver import DEPLOYED_TOPIC, HEARTBEAT
 from common.responses.notifications import AlertJson, ReceiverJson, ReceiverTestJson
 from manager.api.base import Endpoints
 from manager.controllers.notifications.announcements import skip_past_deploys
@@ -91,6 +91,9 @@ class AlertReceiversApi(Endpoints):
             if DEPLOYED_TOPIC in spec.topics:
                 with errors_of_field("Topics"):
                     check_managers_support(view, DEPLOY_ANNOUNCEMENTS, f"the topic {DEPLOYED_TOPIC}")
+            if spec.form == HEARTBEAT:
+                with errors_of_field("Form"):
+                    check_managers_support(view, HEARTBEAT_RECEIVERS, "heartbeat receivers")
             return [PutObject(skip_past_deploys(view, receiver))], None
 
         await self._context.transact(build)
@@ -121,6 +124,8 @@ def _validate_spec(spec: ReceiverSpec) -> ReceiverSpec:
             f"invalid receiver name {spec.name[:100]!r}: use up to 63 letters, digits and _.-, starting with a letter or digit",
             field="Name",
         )
+    if spec.form == HEARTBEAT and spec != ReceiverSpec(name=spec.name, form=HEARTBEAT):
+        raise InvalidArgument("a heartbeat receiver gets no alerts: omit --only, --stack and --after", field="Form")
     if unknown := sorted({*spec.topics} - {*_RECEIVER_TOPICS}):
         raise InvalidArgument(
             f"unknown topic {unknown[0][:100]!r}: valid topics are {', '.join(_RECEIVER_TOPICS)}", field="Topics"

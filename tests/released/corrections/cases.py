@@ -45,6 +45,7 @@ CORRECTIONS = {
     "read-only-dump": Correction("Read-only volumes", wrong="empty", right="rows"),
     "partial-config": Correction("Secrets in rollbacks", wrong="new", right="old"),
     "failed-test": Correction("Failed jobs of other files", wrong="problem", right="working"),
+    "node-checks": Correction("Node checks in status", wrong="working", right="problem"),
     "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
     "init-step": Correction("Attached init steps", wrong="waiting", right="returned"),
     "privileged-device": Correction("Privileged devices", wrong="missing", right="mapped"),

@@ -50,12 +50,15 @@ class NodeDoctor:
         if repair and self.claim_forwarding:
             await self.claim_forwarding()
 
+        return [*await self.run_selected_checks(self.checks, repair), *self.extra_findings()]
+
+    async def run_selected_checks(self, checks: Sequence[Check], repair: bool = False) -> list[DoctorFinding]:
         member = self.membership
         context = NodeCheckContext(
             self.settings, member.identity, member.error, self._server_certificates, repair, self.get_proxy_pid()
         )
-        results = await asyncio.gather(*(self._run_check(check, context) for check in self.checks))
-        return [*(finding for result in results for finding in result), *self.extra_findings()]
+        results = await asyncio.gather(*(self._run_check(check, context) for check in checks))
+        return [finding for result in results for finding in result]
 
     async def _run_check(self, check: Check, context: NodeCheckContext) -> list[DoctorFinding]:
         """Run one check. Concurrent callers share the same run and result."""

@@ -11,7 +11,7 @@ from common.auth.caller import Caller
 from common.errors import NoSpace
 from common.model import Node, Receiver
 from common.protocol import wire
-from common.protocol.checkup import WARNING, DoctorFinding
+from common.protocol.checkup import WARNING, DoctorFinding, select_failed_checks
 from manager.api.status.status import PATH
 from manager.controllers.notifications import active_alerts
 from manager.controllers.notifications.active_alerts import AlertTracker
@@ -20,7 +20,7 @@ from manager.findings.finder import Finder, create_finder
 from manager.findings.finding import Category, Kind, SubjectType
 from manager.store.base import DeleteObject, PutObject
 from tests.harness.api_requests import forwarded_headers
-from tests.harness.fault_injection import INJECTIONS, SECOND_NODE
+from tests.harness.fault_injection import INJECTIONS, SECOND_NODE, changed
 from tests.unit.manager.api.api import Api
 from tests.unit.manager.api.finding_reports import (
     LISTED_KINDS,
@@ -154,3 +154,28 @@ async def test_idle_poll_checks_a_constant_number_of_subjects(manager: Api, monk
     monkeypatch.setattr(Finder, "check_subject", lambda _, subject: checked.append(subject))
     tracker.current_alerts()
     assert len(checked) == active_alerts.SWEEP_SIZE
+
+
+async def test_reported_checks_need_neither_a_receiver_nor_a_poll(
+    manager: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes = ProbedNodes(manager, monkeypatch, "disk")
+    expected = {(WARNING, f"{SECOND_NODE}: a check failed", "repair it")}
+    recorder = AlertRecorder(manager.context)
+
+    async def report(findings: list[DoctorFinding]) -> None:
+        for node in [*manager.store.view().all(Node)]:
+            failures = [*select_failed_checks(findings)] if node.id == SECOND_NODE else []
+            await manager.store.commit([PutObject(changed(node, description__failed_checks=failures))])
+
+    await report(nodes.findings)
+    assert await read_alerts(manager, recorder) == expected
+    await report([])
+    assert await read_alerts(manager, recorder) == set()
+
+    await manager.store.commit([DeleteObject(each) for each in manager.store.view().all(Receiver)])
+    await report(nodes.findings)
+    assert await read_status(manager) == expected
+    assert nodes.probes == 0
+    assert await read_doctor(manager) == expected
+    assert "a check failed" not in str(await manager.get("/nodes"))

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from common.errors import Unavailable
 from common.model import EPOCH
-from manager.controllers.notifications.delivery import send_notification
+from manager.controllers.notifications.delivery import send_heartbeat, send_notification
 from manager.controllers.notifications.destination import NotificationDestination
 from manager.controllers.notifications.formatting import build_test_notification
 from tests.harness.certificates import CertificateAuthority
@@ -136,3 +136,19 @@ async def test_query_reaches_the_server_and_is_masked_in_its_error(form: str, qu
             await send_notification(form, target, SAMPLE_NOTIFICATION)
     assert received == [query]
     assert "hush" not in rejection.value.message
+
+
+async def test_heartbeat_is_a_get_request_that_fails_for_an_unknown_check(tmp_path: Path) -> None:
+    sink = NotificationSink(tmp_path)
+
+    async def reject(_: web.Request) -> web.Response:
+        return web.Response(text="OK (not found)")
+
+    app = web.Application()
+    app.add_routes([web.get("/deleted-check", reject), web.get("/api/push/token", sink.handle_heartbeat)])
+    async with serving(app) as address:
+        await send_heartbeat(NotificationDestination(address=f"http://{address}/api/push/token?status=up&msg=OK&ping="))
+        with pytest.raises(Unavailable, match="does not know this URL") as failure:
+            await send_heartbeat(NotificationDestination(address=f"http://{address}/deleted-check"))
+    assert sink.messages() == [{"heartbeat": "/api/push/token?status=up&msg=OK&ping="}]
+    assert "deleted-check" not in failure.value.message

@@ -8,7 +8,8 @@ from aiohttp.test_utils import TestClient, TestServer
 from common.model import Receiver
 from manager.api.server import create_local_app
 from manager.controllers.notifications.endpoints import MAX_RECEIVERS, PATH, AlertReceiversApi
-from tests.harness.manager import Manager, manager
+from tests.harness.fault_injection import changed
+from tests.harness.manager import MANAGER_ID, Manager, manager
 from tests.unit.manager.api.api import Api
 
 HOOK = {"Name": "ops", "Address": "https://example.com/secret-path?auth=secret-query", "Password": "secret-word"}
@@ -47,6 +48,7 @@ async def test_invalid_receiver_is_rejected_without_leaking_secrets(api: Api) ->
         (HOOK | {"Name": "b", "Form": "fax"}, 400, "invalid notification format 'fax'"),
         (HOOK | {"Name": "b", "Form": "mail"}, 400, "the mail format requires an smtp://"),
         (HOOK | {"Name": "b", "Stacks": ["a/b"]}, 400, "stack"),
+        (HOOK | {"Name": "b", "Form": "heartbeat", "Topics": ["nodes"]}, 400, "gets no alerts"),
         (HOOK | {"Name": "b", "After": -1}, 400, "24 hours"),
     ):
         actual_status, message = await api.expect_error("POST", PATH, body)
@@ -63,3 +65,12 @@ async def test_error_names_the_field_at_fault(api: Api) -> None:
     for field, value in invalid.items():
         async with api.client.post(PATH, json={**mail, field: value}) as response:
             assert response.headers["Shoal-Error-Field"] == field
+
+
+async def test_heartbeat_receiver_requires_current_managers(api: Api, server: Manager) -> None:
+    await api.post(PATH, HOOK | {"Form": "heartbeat"})
+    await server.put(
+        changed(server.node(MANAGER_ID), description__hostname="old", description__engine__engine_version="0.7.0")
+    )
+    status, message = await api.expect_error("POST", PATH, HOOK | {"Name": "b", "Form": "heartbeat"})
+    assert (status, "manager old runs an older release" in message) == (409, True)
