@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from datetime import datetime, timedelta
 
 import msgspec
 
@@ -20,6 +20,7 @@ FAILOVER_NEVER = 100 * 365 * 86400 * 10**9  # a duration, so that workers of ear
 # Multiplies the failover timeout if the primary is probably booting with newer data, or may rely on the only manager's promise for a
 # reboot. That promise lasts no longer, so this wait protects the primary even if a restored disk has forgotten the promise.
 OUTAGE_TIMEOUT_FACTOR = 5
+MAX_BACKUP_REPLICA_AGE = timedelta(minutes=5)  # a scheduled backup reads a replica that is at most this old
 BACKUP_ERROR_PREFIX = "backup: "  # distinguishes errors of backups in `VolumeState.error`
 
 
@@ -187,6 +188,8 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     - `epoch`: the placement epoch of the abandoned data.
     - `replica_taken_at`: the snapshot time of the replica that was promoted, or EPOCH if there was none.
     - `from_backup`: a backup with that snapshot time took the place of a replica.
+    - `backed_up_at`: the start of the last backup before the loss, or EPOCH.
+    - `is_restored`: a user has restored a backup since the loss.
     - `diverged_replica`: the name of that set-aside volume, if the abandoned data was a replica. `epoch` is then 0.
     - `killed_writer`: the volume kept its data, but a task was killed before it could save its own. `epoch` is then 0.
     """
@@ -198,6 +201,8 @@ class VolumeLoss(Spec, frozen=True, kw_only=True):
     epoch: int = 0
     replica_taken_at: datetime = EPOCH
     from_backup: bool = False
+    backed_up_at: datetime = EPOCH
+    is_restored: bool = False
     diverged_replica: str = ""
     killed_writer: bool = False
 

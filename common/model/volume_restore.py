@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from common.model.base import Spec
+from datetime import datetime
+
+from common.model.base import EPOCH, Spec
 
 STOPPING, RESTORING, RESTORED, RESTORE_FAILED = "stopping", "restoring", "restored", "failed"
 
@@ -10,6 +12,7 @@ STOPPING, RESTORING, RESTORED, RESTORE_FAILED = "stopping", "restoring", "restor
 class VolumeRestore(Spec, frozen=True, kw_only=True):
     """Records the restore of `volume` from `snapshot` on one node (manager/stacks/volumes/volume_restore.py).
 
+    - `taken_at`: the time of the snapshot, or EPOCH if a node of an earlier release began the restore.
     - `sealed_target`: the backup target with its credentials, encrypted by the Vault. It is dropped when the restore ends.
     - `services`: the IDs of the services that must have stopped. `restarted` lists those that were started at the end.
     - `percent`: the progress, in steps of 10.
@@ -22,6 +25,7 @@ class VolumeRestore(Spec, frozen=True, kw_only=True):
     node_id: str
     snapshot: str
     state: str
+    taken_at: datetime = EPOCH
     sealed_target: bytes = b""
     services: list[str] = []
     restarted: list[str] = []

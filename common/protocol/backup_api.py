@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 import msgspec
 
-from common.model import BackupSchedule, Target
+from common.model import EPOCH, BackupSchedule, Target
 from common.net.tunnel_api import NodeLocation
 
 TARGETS_PATH = "/shoal/v1/targets"  # on the manager's UNIX socket
@@ -46,6 +48,7 @@ class BeginRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
     node_id: str
     snapshot: str
     target: Target
+    taken_at: datetime = EPOCH
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):

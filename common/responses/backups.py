@@ -60,6 +60,7 @@ class RestoreJson(TypedDict):
     State: str
     Message: str
     Restarted: list[str]
+    Warning: NotRequired[str]
 
 
 class BackupFileJson(TypedDict):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import CLUSTER_PATH, object_path
-from cli.escape import echo
+from cli.escape import echo, escape_control_chars
 from cli.names.actions import POLL_INTERVAL, wait_until_started
 from cli.show.status_area import StatusLines
 from common.reasons import ErrorCode
@@ -41,6 +41,8 @@ def follow_restore(client: DaemonClient, volume: str, id: str = "", *, quiet: bo
         raise CliError(f"failed to restore volume {volume}: {restore['Message']}")
     if not quiet:
         echo(f"Restored volume {volume} from snapshot {restore['Snapshot'][:8]}")
+    if warning := restore.get("Warning"):
+        echo(f"WARNING: {escape_control_chars(warning)}", err=True)
     if restore["Message"]:
         raise CliError(restore["Message"])
     _wait_for_services(client, restore)

@@ -49,10 +49,8 @@ export function buildUpdateRequest(settings: WebSettings, form: FormValues): Rec
     ...(differs("email") && { Email: form.email.trim() }),
     ...(differs("profile") && { Profile: form.profile.trim() }),
     ...(differs("binding", "bindingKey") && { Binding: form.binding.trim(), BindingKey: form.bindingKey.trim() }),
-    ...(differs("dns", "dnsSettings") && {
-      DNS: form.dns.trim(),
-      DNSSettings: labelsCodec.parse(form.dnsSettings, undefined),
-    }),
+    ...(differs("dns", "dnsSettings") && { DNS: form.dns.trim() }),
+    ...(form.dnsSettings.trim() !== "" && { DNSSettings: labelsCodec.parse(form.dnsSettings, undefined) }),
     ...(differs("trusted") && { Trusted: splitList(form.trusted) }),
     ...(differs("proxyProtocol") && { ProxyProtocol: form.proxyProtocol }),
     ...(differs("traefik") && { Labels: form.traefik ? "traefik" : "" }),

@@ -39,6 +39,7 @@ from manager.state.backups.backup_targets import (
 from manager.state.backups.rehearsal import is_rehearsal
 from manager.state.lookup import node_name, require_object
 from manager.state.volumes.volume_lineage import choose_volume_data
+from manager.state.volumes.volume_losses import mark_losses_restored
 from manager.state.volumes.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.version_skew import check_managers_support
@@ -183,9 +184,13 @@ def promote_restored_volume(view: StoreView, name: str, node_id: str) -> Sequenc
     """Return the changes that make `node_id` the primary of a restored volume. Raises Conflict."""
     check_restore_destination(view, name, node_id)
     placement = find_volume_placement(view, name)
-    if placement is None or placement.primary == node_id:
+    if placement is None:
         return []
-    return [PutObject(choose_volume_data(view, placement, node_id))]
+
+    restored = mark_losses_restored(placement)
+    if placement.primary != node_id:
+        restored = choose_volume_data(view, restored, node_id)
+    return [PutObject(restored)] if restored != placement else []
 
 
 def check_restore_destination(view: StoreView, name: str, node_id: str) -> None:

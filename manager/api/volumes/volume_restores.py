@@ -16,6 +16,7 @@ from common.model.volume_restore import STOPPING, VolumeRestore
 from common.protocol.backup_api import BEGIN_RESTORE_PATH, BeginRestoreRequest
 from common.responses.backups import RestoreIdJson, RestoreJson
 from manager.api.base import Endpoints
+from manager.stacks.variables.changed_passwords import describe_changed_passwords
 from manager.stacks.volumes.volume_restore import begin_restore, find_restore_blockers, store_restore
 from manager.state.lookup import summarize_names
 from manager.state.volumes.volume_restores import active_restores, find_restore
@@ -39,6 +40,7 @@ class VolumeRestoresApi(Endpoints):
             volume=body.volume,
             node_id=body.node_id,
             snapshot=body.snapshot,
+            taken_at=body.taken_at,
             state=STOPPING,
             sealed_target=sealed,
         )
@@ -55,7 +57,11 @@ class VolumeRestoresApi(Endpoints):
 
     async def inspect(self, request: web.Request) -> web.Response:
         view = self._context.view
-        return http.json_response(_restore_json(view, _require_restore(view, request.match_info["id"])))
+        restore = _require_restore(view, request.match_info["id"])
+        response = _restore_json(view, restore)
+        if warning := describe_changed_passwords(view, self._context.vault, restore):
+            response["Warning"] = warning
+        return http.json_response(response)
 
     async def cancel(self, request: web.Request) -> web.Response:
         def build(view: StoreView) -> tuple[Sequence[Change], str]:

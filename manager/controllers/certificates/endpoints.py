@@ -34,7 +34,7 @@ class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     """A request to update the web settings. Fields that are None are left unchanged.
 
     `binding_key` is in base64url, as issued by the CA. It applies to `binding`, or else to the current binding. `dns_settings` applies
-    to the provider `dns`, or else to the current provider.
+    to the provider `dns`, or else to the current provider. Another provider never gets the stored ones.
     """
 
     directory: str | None = None
@@ -44,7 +44,7 @@ class WebSettingsRequest(Spec, frozen=True, kw_only=True):
     binding: str | None = None
     binding_key: str = ""
     dns: str | None = None
-    dns_settings: dict[str, str] = {}
+    dns_settings: dict[str, str] | None = None
     trusted: list[str] | None = None
     proxy_protocol: bool | None = None
     health_port: int | None = None
@@ -121,9 +121,10 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         validate_dns_settings(dns, request.dns_settings)
     if request.binding is not None or request.binding_key:
         fields["sealed_binding_key"] = vault.seal(BINDING_KEY_SEAL_ID, request.binding_key.encode()) if binding else b""
-    if request.dns is not None or request.dns_settings:
+    clears_dns_settings = request.dns is not None and request.dns_settings == {}
+    if dns != config.dns or request.dns_settings or clears_dns_settings:
         fields["sealed_dns"] = (
-            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings)) if dns else b""
+            vault.seal(DNS_SETTINGS_SEAL_ID, msgspec.json.encode(request.dns_settings or {})) if dns else b""
         )
     if request.health_port is not None:
         fields["health_port"] = request.health_port

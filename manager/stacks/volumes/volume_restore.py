@@ -22,6 +22,7 @@ from manager.state.services.dependencies import resolve_dependency
 from manager.state.services.health import FAILED, assess_health
 from manager.state.services.stop_order import is_stopping, mark_stopped_in_order
 from manager.state.tasks.slots import is_task_stopped
+from manager.state.volumes.volume_losses import mark_losses_restored
 from manager.state.volumes.volume_restores import active_restores
 from manager.state.volumes.volumes import (
     describe_nodes,
@@ -104,6 +105,10 @@ def finish_restore(view: StoreView, restore: VolumeRestore, error: str = "") -> 
         except Conflict as conflict:
             changes.append(PutObject(service))
             errors.append(f"failed to start service {service.spec.name}: {conflict.message}")
+
+    placement = find_volume_placement(view, restore.volume)
+    if placement and placement.losses and not error:
+        changes.append(PutObject(mark_losses_restored(placement)))
 
     state = RESTORE_FAILED if error else RESTORED
     finished = replace(restore, state=state, error="; ".join(errors), restarted=[*resumed], sealed_target=b"")

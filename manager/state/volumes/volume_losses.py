@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from common.model import EPOCH, Node, VolumeLoss, VolumePlacement, VolumeState
-from common.model.volume_placement import DivergedReplica
+from common.model.volume_placement import MAX_BACKUP_REPLICA_AGE, DivergedReplica
 from manager.state.lookup import node_name
 from manager.store.base import StoreView
 
@@ -50,6 +50,7 @@ def record_volume_loss(
         node_name=node_name(node) if node else "",
         epoch=placement.epoch,
         replica_taken_at=replica_taken_at,
+        backed_up_at=placement.backed_up_at,
     )
     return replace(placement, losses=[*placement.losses, loss][-MAX_LOSSES:])
 
@@ -122,6 +123,11 @@ def acknowledge_volume_losses(placement: VolumePlacement) -> VolumePlacement:
     return replace(placement, losses=[], abort_reason="") if placement.losses else placement
 
 
+def mark_losses_restored(placement: VolumePlacement) -> VolumePlacement:
+    """Return the placement after a restore. Its losses stay reported, but a second restore would only discard new writes."""
+    return replace(placement, losses=[replace(loss, is_restored=True) for loss in placement.losses])
+
+
 def list_set_aside_volumes(placement: VolumePlacement) -> list[SetAsideVolume]:
     return [SetAsideVolume(id, name) for id, state in placement.states.items() for name in state.preserved_volumes]
 
@@ -192,4 +198,19 @@ def suggest_loss_remedy(view: StoreView, placement: VolumePlacement, loss: Volum
         return f"switch back to that data with `shoal volume revert {name}`, or {accept}"
     if (node := view.get(Node, loss.node_id)) and node.status.state != "ready":
         return f"start {loss.node_name} and switch back with `shoal volume revert {name}`, or {accept}"
-    return f"restore a backup with `shoal volume restore`, or {accept}"
+    if restore := _suggest_backup(name, loss):
+        return f"{restore}, or {accept}"
+    return accept
+
+
+def _suggest_backup(name: str, loss: VolumeLoss) -> str:
+    """Return how to restore a backup, or "" unless the volume started empty or a backup is known to be newer than its data."""
+    if loss.from_backup or loss.is_restored or loss.diverged_replica:
+        return ""
+    if loss.replica_taken_at == EPOCH:
+        return f"restore a backup with `shoal volume restore {name} --in-place`"
+    if loss.backed_up_at <= loss.replica_taken_at + MAX_BACKUP_REPLICA_AGE:
+        return ""
+    # Later backups hold the replica's data, so the newest one does not help.
+    command = f"shoal volume restore {name} --in-place --at {loss.at:%Y-%m-%dT%H:%M:%SZ}"
+    return f"the backup of {loss.backed_up_at:{_TIME_FORMAT}} is newer: replace the current data with `{command}`"

@@ -109,7 +109,9 @@ class BackupRouter:
         if request.key.strip() != target.key.strip():
             target = replace(target, key=request.key.strip() or target.key)
         node_id = node.node_id if node else self.local_node_id()
-        body = BeginRestoreRequest(volume=request.volume, node_id=node_id, snapshot=snapshot.id, target=target)
+        body = BeginRestoreRequest(
+            volume=request.volume, node_id=node_id, snapshot=snapshot.id, target=target, taken_at=snapshot.time
+        )
         begun: RestoreIdJson = msgspec.json.decode(await self.manager.call("POST", BEGIN_RESTORE_PATH, body))
         return {"ID": begun["ID"], "Time": timestamp_json(snapshot.time)}
 

@@ -10,7 +10,7 @@ import asyncio
 from asyncio.subprocess import Process
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,7 @@ from common.errors import InvalidArgument, NoSpace, NotFound, ShoalError, Unavai
 from common.identity.tls import PeerIdentity
 from common.model import Target
 from common.model.duty import Duty
+from common.model.volume_placement import MAX_BACKUP_REPLICA_AGE
 from common.net.error_messages import describe_request_error
 from worker.peers.client import CONNECT_TIMEOUT, PeerClient
 from worker.peers.server import PeerRoute
@@ -36,7 +37,6 @@ from worker.storage.backups.staging import StagedMoment, prepare_frozen_pass, ru
 from worker.storage.replication.replicator import VolumeReplicator
 
 REPLICA_BACKUP_PATH = "/shoal/v1/copies/{name}/backup"
-MAX_REPLICA_AGE = timedelta(minutes=5)
 # restic reports progress continuously
 _IDLE_TIMEOUT = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT, sock_read=60.0)
 _STAGING_REPORT_INTERVAL = 10.0  # seconds
@@ -83,7 +83,9 @@ class ReplicaBackupClient:
 
     async def _request_backup(self, name: str, address: str, target: Target, tags: Sequence[str]) -> ProgressMessages:
         body = msgspec.json.encode(
-            ReplicaBackupRequest(target=target.name, tag=",".join(tags), since=datetime.now(UTC) - MAX_REPLICA_AGE)
+            ReplicaBackupRequest(
+                target=target.name, tag=",".join(tags), since=datetime.now(UTC) - MAX_BACKUP_REPLICA_AGE
+            )
         )
         path, last = REPLICA_BACKUP_PATH.format(name=name), dict[str, Any]()
         async with self._peers.checked_request("POST", address, path, data=body, timeout=_IDLE_TIMEOUT) as response:

@@ -328,6 +328,22 @@ async def test_dns_settings_and_eab_key_apply_to_the_current_provider_and_key_id
     assert manager.vault.unseal(BINDING_KEY_SEAL_ID, config.sealed_binding_key) == b"new"
 
 
+@pytest.mark.parametrize(
+    ("update", "expected"),
+    [
+        ({"DNS": "/bin/hook", "Email": "ops@example.com"}, b'{"token":"old"}'),
+        ({"DNS": "/bin/hook", "DNSSettings": {}}, b"{}"),
+        ({"DNS": "/bin/other"}, b"{}"),
+    ],
+)
+async def test_dns_settings_are_kept_only_for_the_same_provider(
+    manager: Api, update: dict[str, object], expected: bytes
+) -> None:
+    await manager.call("POST", f"{PATH}/settings", {"DNS": "/bin/hook", "DNSSettings": {"token": "old"}})
+    await manager.call("POST", f"{PATH}/settings", update)
+    assert manager.vault.unseal(DNS_SETTINGS_SEAL_ID, get_web_config(manager.store.view()).sealed_dns) == expected
+
+
 async def test_service_lists_urls_only_while_a_node_serves_them(manager: Api) -> None:
     await create(manager, "web", Web=[SHOP, {"Host": "web.internal", "TLS": "off", "Path": "/a"}])
     urls = ["https://shop.example.com", "http://web.internal/a"]
