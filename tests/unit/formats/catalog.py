@@ -70,6 +70,7 @@ import manager.controllers.certificates.issuing
 import manager.controllers.notifications.destination
 import manager.controllers.notifications.endpoints
 import manager.controllers.notifications.formatting
+import manager.controllers.notifications.outage_peers
 import manager.controllers.registry_credentials.credential_helper
 import manager.controllers.registry_credentials.endpoints
 import manager.dispatcher.p2p.index
@@ -308,6 +309,7 @@ MESSAGES: dict[str, Any] = {
     "Raft join response": manager.store.raft.joining.RaftJoinResponse,
     "forwarded heartbeats": manager.dispatcher.remote.managers.NodeIdList,
     "forwarded heartbeats response": manager.dispatcher.remote.managers.LeaderHeartbeatAck,
+    "outage report": manager.controllers.notifications.outage_peers.OutageReport,
     "forwarded usage request": manager.dispatcher.remote.managers.UsageRequest,
     "forwarded blob inventory": manager.dispatcher.p2p.tracker.ForwardedBlobReports,
     "forwarded blob source request": manager.dispatcher.p2p.tracker.ForwardedBlobSourceRequest,

@@ -21,8 +21,9 @@ VALUES = {"DB_PASSWORD": "secret", "MAIL_PASSWORD": "unused", "LOG_LEVEL": "debu
 async def test_only_a_newer_password_of_the_volumes_services_is_named(
     manager: Api, hours: int, state: str, warns: bool
 ) -> None:
-    await manager.post(f"{STACKS}/shop/variables", {"Values": VALUES})
-    template = VariableTemplate(stored={name: VALUES[name] for name in ("DB_PASSWORD", "LOG_LEVEL")})
+    await manager.call("POST", f"{STACKS}/shop/variables", {"Set": VALUES})
+    used = {name: VALUES[name] for name in ("DB_PASSWORD", "LOG_LEVEL")}
+    template = VariableTemplate(values={**used}, stored=used)
     request = deploy_request(project(db={})) | {"Templates": {"services.db": msgspec.to_builtins(template)}}
     await manager.post(f"{STACKS}/shop", request)
 
