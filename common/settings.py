@@ -15,8 +15,8 @@ from typing import Annotated, Any
 import msgspec
 
 from common.errors import InvalidArgument
+from common.installation import DEFAULT_ROOT, is_installed_daemon
 
-DEFAULT_ROOT = "/var/lib/shoal"
 DEFAULT_STATE = "/run/shoal"
 DEFAULT_GROUP = "shoal"
 DEFAULT_REGISTRY_PORT = 5000
@@ -138,6 +138,15 @@ class DaemonSettings(msgspec.Struct, kw_only=True, dict=True, rename="kebab", fo
     def instance_suffix(self) -> str:
         """Return six hex digits that distinguish daemons on one machine, or an empty string for the default root."""
         return "" if str(self.root) == DEFAULT_ROOT else hashlib.sha256(str(self.root).encode()).hexdigest()[:6]
+
+    @cached_property
+    def is_installed(self) -> bool:
+        """Return whether this is the host's installed daemon, and not a second one, such as a test's."""
+        return is_installed_daemon(self.root)
+
+    @property
+    def wireguard_interface(self) -> str:
+        return f"wg-shoal{self.instance_suffix}"
 
     @property
     def bridge_name(self) -> str:

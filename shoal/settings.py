@@ -25,6 +25,7 @@ from common.fs.textfiles import read_text
 from common.host import requirements
 from common.host.subids import resolve_subids
 from common.identity.file import is_in_cluster
+from common.installation import HOST_CONFIG_FILE
 from common.net.registry_address import registry_listen_addresses
 from common.net.store_address import check_store_address, check_store_certificate_flags
 from common.settings import DaemonSettings, group_id, settings_from_values
@@ -34,7 +35,7 @@ from common.text.suggest import closest_match
 from common.version import VERSION
 from common.web.origin_checks import is_loopback
 
-DEFAULT_CONFIG_FILE = Path("/etc/shoal/shoald.toml")
+DEFAULT_CONFIG_FILE = HOST_CONFIG_FILE
 _CACHE_NAME_PATTERN = re.compile(r"[a-z0-9]+([._-][a-z0-9]+)*")  # becomes the first component of its repository names
 _HOSTNAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9.:-]{0,252}|::[a-fA-F0-9:.]*")
 _MIN_BUILD_MEMORY = 6 << 20  # bytes; the lowest limit of any container

@@ -180,7 +180,12 @@ class WorkerDaemon:
         web_log = Path(settings.web_log) if settings.web_log else None
         access_log = AccessLog(settings.state / "web.pipe", settings.root / ERROR_LOG_NAME, web_log)
         self._proxy = WebProxy(
-            settings.state / "web", settings.root / "web", networks, self._services.wait_programmed, access_log
+            settings.state / "web",
+            settings.root / "web",
+            networks,
+            self._services.wait_programmed,
+            access_log,
+            networks.firewall_watcher.set_health_port,
         )
         self._containers = ContainerManager(
             settings, events, runtime, images, self._volumes, networks, index, user_namespace
@@ -220,7 +225,10 @@ class WorkerDaemon:
         self._users = UserAuthenticator(manager, membership)
         previews = PreviewAccess(settings, manager, self._users, self._builder.previews)
         self._image_access = DeployRoleImageAccess(settings, manager, previews, self._images.components.catalog)
-        self._api_listener = ClusterApiListener(settings, membership, manager, networks.firewall_watcher.set_api_port)
+        firewall = networks.firewall_watcher
+        self._api_listener = ClusterApiListener(
+            settings, membership, manager, firewall.set_api_port, firewall.set_configured_api_port
+        )
 
     async def start_up(self, stack: AsyncExitStack) -> None:
         """Start the components in dependency order. `stack` closes them in reverse order."""
@@ -253,6 +261,7 @@ class WorkerDaemon:
         return [
             *suspension_findings(self._containers.list()),
             *find_local_address_shortages(self._networks.list()),
+            *self._networks.firewall_watcher.list_findings(),
         ]
 
     def _node_id(self) -> str:
@@ -483,7 +492,7 @@ class WorkerDaemon:
             group.create_task(run_with_restarts("standby images", self._standby_images.run), name="standby images")
             group.create_task(run_with_restarts("accepted images", self._accepted_images.run), name="accepted images")
             group.create_task(run_with_restarts("host paths", self._host_paths.run), name="host paths")
-            if not settings.instance_suffix:  # a daemon with another root ignores the host's Docker
+            if settings.is_installed:  # a second daemon ignores the host's Docker
                 group.create_task(
                     run_with_restarts("Docker's volumes", self._docker_volumes.run), name="Docker's volumes"
                 )

@@ -19,7 +19,7 @@ from common.host.firewall.allow_lists import describe_restricted_ports
 _WEB_PORTS = (Port(80, "tcp"), Port(443, "tcp"))
 _MODULES = (  # in import order
     *("commands", "config", "allow_lists", "iptables_listing", "nft_listing"),
-    *("firewalld", "iptables", "nftables", "ufw", "sync"),
+    *("firewalld", "iptables", "nftables", "ufw", "withheld", "sync"),
 )
 _RESULT_PREFIX = "firewall="  # shell profiles may print other lines
 _REMEDY = "Repair the firewall, or pass --no-firewall to manage it yourself."

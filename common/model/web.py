@@ -218,7 +218,8 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     - `dns`, `sealed_dns`: the DNS-01 provider and its encrypted settings.
     - `trusted`: the networks of front proxies that are trusted to report the client address, by the PROXY protocol if
       `proxy_protocol` is set.
-    - `health_port`: the port of every node's health URL, or 0.
+    - `health_port`: the port of every node's health URL, or 0. `opens_health_port`: version 0.8.0 or later has set it, which is
+      the consent to open it in the nodes' firewalls.
     - `traefik`: Traefik labels also define routes.
     - `account`, `sealed_account_key`, `thumbprint`: the account URL, its key, and the key's thumbprint for HTTP-01 challenges.
     - `account_email`: the contact address that the CA last accepted.
@@ -235,6 +236,7 @@ class WebConfig(Spec, frozen=True, kw_only=True):
     trusted: list[str] = []
     proxy_protocol: bool = False
     health_port: int = 0
+    opens_health_port: bool = False
     traefik: bool = False
     account: str = ""
     sealed_account_key: Masked[bytes] = b""

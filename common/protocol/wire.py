@@ -172,6 +172,7 @@ class WebSettings(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True)
     pages: dict[str, bytes] = {}
     client_cas: dict[str, bytes] = {}
     health_port: int = 0
+    opens_health_port: bool = False
 
 
 class Assignments(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

@@ -34,6 +34,7 @@ def build_proxy_settings(view: StoreView, unseal_secret: Callable[[Secret], Secr
         trusted=config.trusted,
         proxy_protocol=config.proxy_protocol,
         health_port=config.health_port,
+        opens_health_port=config.opens_health_port,
         accounts=read_secrets(passwords),
         client_cas=read_secrets(route.client_ca for route in routes),
         pages={config.id: config.spec.data for config in configs if config},

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from common.development import DEVELOPMENT_NOTE
 from common.errors import ShoalError
-from common.settings import DEFAULT_GROUP, DEFAULT_ROOT, DaemonSettings
+from common.installation import read_declared_root
+from common.settings import DEFAULT_GROUP, DaemonSettings
 from common.volume_pool import AUTO, VOLUME_POOL_HELP, describe_unmounted_pool, parse_volume_pool
 from shoal.development import check_can_be_development_node
 from shoal.install import docker_shim, firewall, service, steps
@@ -28,7 +29,6 @@ _INSTALLED_MESSAGE = (
     "Shoal is running. Try `shoal info`. To use it without sudo, add a user to its group, which grants root-level "
     f"privileges:\n  usermod --append --groups {DEFAULT_GROUP} NAME"
 )
-_REMOVED_MESSAGE = f"Running containers were not stopped, and all data remains in {DEFAULT_ROOT}."
 
 
 def main(argv: Sequence[str]) -> int:
@@ -61,7 +61,7 @@ def _print_result(args: argparse.Namespace) -> None:
     elif args.teardown:
         _print_line("Shoal is stopped, and its data is deleted." if args.delete_data else _describe_kept_data())
     elif args.remove:
-        _print_line(_REMOVED_MESSAGE)
+        _print_line(f"Running containers were not stopped, and all data remains in {read_declared_root()}.")
     else:
         _warn_about_skipped_packages()
         _print_line(_INSTALLED_MESSAGE if steps.SYSTEMD_RUN_DIR.is_dir() else _no_systemd_message())

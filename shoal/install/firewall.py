@@ -38,9 +38,7 @@ def plan_rules(*, outbound_only: bool) -> Iterator[SetupStep]:
     if not _is_udp_port_in_use(_VXLAN_PORT):  # opening it could expose the overlay networks of Docker Swarm
         ports.append(f"{_VXLAN_PORT}/udp")
     is_enabled, commands, restricted = sync.plan_enable(ports, outbound_only=outbound_only)
-    stored = config.load_config()
-    ignores_allow_lists = stored is not None and stored.restricted_ports is None
-    if commands or ignores_allow_lists or not is_enabled:
+    if commands or not is_enabled or _lacks_consent(config.load_config()):
         opened = ", ".join(port for port in ports if port not in restricted) or "no ports"
         if outbound_only:
             summary = "let containers connect out through any current or future firewall, without opening a port"
@@ -49,6 +47,13 @@ def plan_rules(*, outbound_only: bool) -> Iterator[SetupStep]:
         notes = [describe_restricted_ports(restricted)] if restricted else []
         enable = partial(sync.enable, ports, outbound_only=outbound_only)
         yield SetupStep(_describe(summary, [*commands, *notes]), enable)
+
+
+def _lacks_consent(stored: config.FirewallConfig | None) -> bool:
+    """Return whether an earlier release has set the host up, in a way that limits what the daemon maintains."""
+    if stored is None:
+        return False
+    return stored.restricted_ports is None or not stored.is_maintained or stored.withholds_changes
 
 
 def plan_removal() -> Iterator[SetupStep]:

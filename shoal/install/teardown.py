@@ -14,7 +14,6 @@ from functools import partial
 from pathlib import Path
 
 from common.errors import ShoalError
-from common.host.firewall.config import WIREGUARD_INTERFACE
 from common.settings import DaemonSettings
 from shoal.directory_lock import ROOT_MODE, lock_directory
 from shoal.install.steps import SetupStep
@@ -74,7 +73,7 @@ def _remove_networks(settings: DaemonSettings) -> None:
         devices = [link.name for link in rtnl.list_links(sock) if link.alias.startswith(f"{settings.nft_table}: ")]
     for name in devices:
         links.remove_interface(name)
-    remove_wireguard_go_device(WIREGUARD_INTERFACE + settings.instance_suffix)
+    remove_wireguard_go_device(settings.wireguard_interface)
 
     if settings.dev:
         _turn_forwarding_off(settings)

@@ -86,6 +86,7 @@ class WebProxy:
 
     `directory` is HAProxy's tmpfs, and `ca_dir` is the persistent directory with the local CA. `wait_for_network` returns once `network`
     reflects the assignments received so far. `error` explains why this node does not serve routes on some or all ports.
+    `on_health_port` gets the health port on which the proxy listens, or 0, and whether the cluster opens it in firewalls.
     """
 
     def __init__(
@@ -95,11 +96,14 @@ class WebProxy:
         network: ProxyNetwork,
         wait_for_network: Callable[[], Awaitable[None]],
         access_log: AccessLog,
+        on_health_port: Callable[[int, bool], None] = lambda _port, _opens: None,
     ) -> None:
         self._network = network
         self._wait_for_network = wait_for_network
         self._describe_port_owner = partial(network.describe_port_publisher, "tcp")
         self._access_log = access_log
+        self._on_health_port = on_health_port
+        self._opens_health_port = False
         self._sockets = network.proxy_sockets
         self._changed = network.ingress_changed
         self.processes = HAProxyProcesses(directory, self._on_process_exit)
@@ -124,6 +128,7 @@ class WebProxy:
         assigned = [endpoint for endpoint in assignments.endpoints.values() if endpoint.web], inputs
         if confirmed:
             self.health.port = settings.health_port
+            self._opens_health_port = settings.opens_health_port
         if assigned != self._assigned:
             self._assigned = assigned
             self._desired_version += 1
@@ -294,6 +299,7 @@ class WebProxy:
         else:
             self._sockets.shut_down_route_ports()
         self.health.error = self._sockets.open_health_port(self.health.port, self._describe_port_owner)
+        self._on_health_port(0 if self.health.error else self.health.port, self._opens_health_port)
 
     def _tear_down(self) -> None:
         self._open_sockets(())

@@ -17,6 +17,23 @@ WIREGUARD_INTERFACE = "wg-shoal"
 OWNER_COMMENT = "shoal"
 SETUP_COMMAND = "shoald setup --firewall --yes"
 _PORT = re.compile(r"[1-9][0-9]{0,4}/(tcp|udp)")
+_REQUIRED_FIELDS = ("enabled", "ports", "service_ports", "bridges", "firewalld_entries")
+
+
+@dataclass
+class WithheldChanges:
+    """Holds the changes that would have opened or closed a port during an upgrade (withheld.py). ufw's rules are keyed by tool."""
+
+    ports: list[str] = field(default_factory=list)
+    has_all_ports: bool = False  # False until the managers have reported the ports in use
+    rules: list[str] = field(default_factory=list)  # as each backend names them
+    seen_ufw_rules: dict[str, list[str]] = field(default_factory=dict)
+    enforced_ufw_rules: dict[str, list[str]] = field(default_factory=dict)
+
+    @property
+    def is_empty(self) -> bool:
+        has_differences = self.ports or self.rules or self.seen_ufw_rules != self.enforced_ufw_rules
+        return self.has_all_ports and not has_differences
 
 
 @dataclass
@@ -32,12 +49,35 @@ class FirewallConfig:
     # None if 0.2.0 set the host up: it ignored allow lists, so honoring them during an upgrade could cut off users or nodes.
     restricted_ports: list[str] | None = None
     outbound_only: bool = False  # on a development node: containers can connect out, but no port is opened
+    wireguard_interface: str = WIREGUARD_INTERFACE
+    health_port: str = ""  # on which the proxy currently listens
+    opens_health_port: bool = (
+        False  # set by a command of 0.8.0 or later; earlier releases left that port to the administrator
+    )
+    is_maintained: bool = False  # False until the setup or a daemon of 0.8.0 or later has run
+    withheld: WithheldChanges | None = None
+
+    @property
+    def withheld_ports(self) -> list[str]:
+        """The ports that stay closed until the administrator consents."""
+        ports = [*self.withheld.ports] if self.withheld else []
+        if self.health_port and not self.opens_health_port:
+            ports.append(self.health_port)
+        return ports
+
+    @property
+    def withholds_changes(self) -> bool:
+        return bool(self.withheld or self.withheld_ports)
+
+    def withholds(self, rule: str) -> bool:
+        return self.withheld is not None and rule in self.withheld.rules
 
     @property
     def open_ports(self) -> list[str]:
         if not self.enabled or self.outbound_only:
             return []
-        return list(dict.fromkeys([*self.ports, *self.service_ports]))
+        ports = dict.fromkeys([*self.ports, *self.service_ports, self.health_port])
+        return [port for port in ports if port and port not in self.withheld_ports]
 
     @property
     def inbound_ports(self) -> list[str]:
@@ -48,10 +88,12 @@ def load_config() -> FirewallConfig | None:
     """Return the configuration, or None if the administrator has not decided yet. Raises FirewallError."""
     try:
         stored = dict(json.loads(CONFIG_FILE.read_text()))
-        stored.setdefault("restricted_ports", None)
-        stored.setdefault("outbound_only", False)
-        config = FirewallConfig(**{each.name: stored[each.name] for each in fields(FirewallConfig)})
-        for port in config.open_ports:
+        values = {name: stored[name] for name in _REQUIRED_FIELDS}
+        values.update((each.name, stored[each.name]) for each in fields(FirewallConfig) if each.name in stored)
+        if values.get("withheld") is not None:
+            values["withheld"] = WithheldChanges(**values["withheld"])
+        config = FirewallConfig(**values)
+        for port in (*config.open_ports, *config.withheld_ports):
             if not _PORT.fullmatch(port):
                 raise ValueError(f"invalid port {port!r}")
     except FileNotFoundError:

@@ -95,13 +95,32 @@ def plan_firewalld(config: FirewallConfig, state: FirewalldState | None) -> Fire
     if state is None:
         return _plan_while_stopped(config)
 
-    default_zone, scopes = state
-    existing = {scope + entry for scope, zones in scopes.items() for entry in _list_existing_entries(zones)}
-    desired = [scope + entry for scope in scopes for entry in _list_desired_entries(config, scopes[""], default_zone)]
+    existing, desired = _list_entries(config, state)
+    desired = [entry for entry in desired if entry in existing or not config.withholds(_name_rule(entry))]
     missing = [entry for entry in desired if entry not in existing]
     obsolete = [_undo(entry) for entry in config.firewalld_entries if entry in existing and entry not in desired]
     owned = [entry for entry in desired if entry in missing or entry in config.firewalld_entries]
     return FirewalldPlan(_merge_commands("firewall-cmd", [*missing, *obsolete]), owned)
+
+
+def list_missing_firewalld_rules(config: FirewallConfig, state: FirewalldState | None) -> list[str]:
+    """Name the rules for ports that the zones lack."""
+    if state is None:
+        return []
+    existing, desired = _list_entries(config, state)
+    return [_name_rule(entry) for entry in desired if "--add-port" in entry and entry not in existing]
+
+
+def _name_rule(entry: str) -> str:
+    return f"Shoal's rule `firewall-cmd {entry}`"
+
+
+def _list_entries(config: FirewallConfig, state: FirewalldState) -> tuple[set[str], list[str]]:
+    """Return the existing and the desired entries of both scopes."""
+    default_zone, scopes = state
+    existing = {scope + entry for scope, zones in scopes.items() for entry in _list_existing_entries(zones)}
+    desired = [scope + entry for scope in scopes for entry in _list_desired_entries(config, scopes[""], default_zone)]
+    return existing, desired
 
 
 def _plan_while_stopped(config: FirewallConfig) -> FirewalldPlan:

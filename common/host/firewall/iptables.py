@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from difflib import SequenceMatcher
 
-from common.host.firewall.config import BRIDGE_GROUP, WIREGUARD_INTERFACE, FirewallConfig
+from common.host.firewall.config import BRIDGE_GROUP, FirewallConfig
 from common.host.firewall.iptables_listing import FilterTable
 
 BUILT_IN_CHAINS = ("INPUT", "FORWARD", "OUTPUT")
@@ -24,8 +24,7 @@ _UFW_JUMP = (
 
 def plan_iptables(config: FirewallConfig, table: FilterTable, ufw_rules: list[str], *, has_ufw: bool) -> list[str]:
     """Return the commands for one table. `ufw_rules` filter published ports, and are in place before forwarding is allowed."""
-    is_left_to_ufw = has_ufw and not table.denies_before_ufw("INPUT")
-    inbound_ports = [] if is_left_to_ufw else config.inbound_ports
+    inbound_ports = _select_inbound_ports(config, table, has_ufw=has_ufw)
 
     changes: list[str] = []
     if ufw_rules:
@@ -36,6 +35,36 @@ def plan_iptables(config: FirewallConfig, table: FilterTable, ufw_rules: list[st
     if not ufw_rules and _UFW_CHAIN in table.chains:
         changes += [f"-F {_UFW_CHAIN}", f"-X {_UFW_CHAIN}"]
     return [f"{table.tool} -w {change}" for change in changes]
+
+
+def _select_inbound_ports(config: FirewallConfig, table: FilterTable, *, has_ufw: bool) -> list[str]:
+    is_left_to_ufw = has_ufw and not table.denies_before_ufw("INPUT")
+    if is_left_to_ufw or config.withholds(_name_rule(table.tool, "INPUT")):
+        return []
+    return config.inbound_ports
+
+
+def _name_rule(tool: str, chain: str) -> str:
+    ports = "published ports" if chain == "FORWARD" else "its ports"
+    return f"Shoal's rule for {ports} in chain {chain} of {tool}"
+
+
+def list_missing_iptables_rules(config: FirewallConfig, table: FilterTable, *, has_ufw: bool) -> Iterator[str]:
+    """Name the rules for inbound connections that the table lacks."""
+    chains = [] if config.outbound_only else ["FORWARD"]
+    if _select_inbound_ports(config, table, has_ufw=has_ufw):
+        chains.append("INPUT")
+    for chain in chains:
+        if table.find_default_denial(chain) is not None and not _has_jump(table, chain):
+            yield _name_rule(table.tool, chain)
+
+
+def list_enforced_ufw_rules(table: FilterTable) -> list[str]:
+    return table.chains.get(_UFW_CHAIN, []) if _has_jump(table, "FORWARD") else []
+
+
+def _has_jump(table: FilterTable, chain: str) -> bool:
+    return f"-j {CHAIN_PREFIX}{chain}" in table.chains.get(chain, [])
 
 
 def _plan_built_in_chain(
@@ -57,7 +86,7 @@ def _plan_built_in_chain(
 
 def _list_rules(config: FirewallConfig, tool: str, chain: str, ports: list[str]) -> Iterator[str]:
     """Yield the rules exactly as `iptables -S` prints them."""
-    if chain == "FORWARD" and config.outbound_only:
+    if chain == "FORWARD" and (config.outbound_only or config.withholds(_name_rule(tool, chain))):
         yield f"-m devgroup --dst-group {BRIDGE_GROUP:#x} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
     elif chain != "INPUT":
         yield f"-m devgroup --dst-group {BRIDGE_GROUP:#x} -j ACCEPT"  # Shoal's own table admits only published ports
@@ -66,7 +95,7 @@ def _list_rules(config: FirewallConfig, tool: str, chain: str, ports: list[str])
         return
     # The tunnel uses IPv6 inside, even on hosts that otherwise drop all of it.
     if tool == "ip6tables" and not config.outbound_only:
-        yield f"{'-i' if chain == 'INPUT' else '-o'} {WIREGUARD_INTERFACE} -j ACCEPT"
+        yield f"{'-i' if chain == 'INPUT' else '-o'} {config.wireguard_interface} -j ACCEPT"
     for port in ports:
         number, protocol = port.split("/")
         yield f"-p {protocol} -m {protocol} --dport {number} -j ACCEPT"

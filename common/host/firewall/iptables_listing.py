@@ -56,6 +56,11 @@ class FilterTable:
     def has_active_ufw(self) -> bool:
         return bool(self.chains.get("ufw-before-input"))
 
+    @property
+    def has_loaded_ufw_rules(self) -> bool:
+        """Whether ufw has finished loading the administrator's rules. It adds the jump to them last."""
+        return any(f"-j {name}-user-input" in self.chains.get(f"{name}-before-input", []) for name in ("ufw", "ufw6"))
+
     def find_default_denial(self, chain: str) -> int | None:
         """Return the number of rules that precede the chain's default denial and its logging, or None if it accepts by default."""
         rules = self.chains.get(chain, [])

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from common.host.firewall.allow_lists import AllowRule, parse_port_ranges
 from common.host.firewall.commands import query_if_available, run_command
-from common.host.firewall.config import BRIDGE_GROUP, OWNER_COMMENT, WIREGUARD_INTERFACE, FirewallConfig
+from common.host.firewall.config import BRIDGE_GROUP, OWNER_COMMENT, FirewallConfig
 from common.host.firewall.nft_listing import NftChain, expand_jumps, find_default_denial, parse_chains
 
 _PORT_MATCH = re.compile(r"\b(tcp|udp|th) dport ({[^}]*}|[\d-]+)")
@@ -57,6 +57,20 @@ def plan_nftables(config: FirewallConfig, chains: Iterable[BaseChain]) -> Iterat
         yield from (shlex.join(["nft", change]) for change in _plan_chain(config, chain, table))
 
 
+def list_missing_nft_rules(config: FirewallConfig, chains: Iterable[BaseChain]) -> Iterator[str]:
+    """Name the rules for inbound connections that the chains lack."""
+    for chain, table in chains:
+        admits_connections = chain.hook in ("input", "forward") and not config.outbound_only
+        has_own_rules = any(rule.comment == OWNER_COMMENT for rule in chain.rules)
+        if admits_connections and not has_own_rules and find_default_denial(chain, table) is not None:
+            yield _name_rule(chain)
+
+
+def _name_rule(chain: NftChain) -> str:
+    ports = "published ports" if chain.hook == "forward" else "its ports"
+    return f"Shoal's rule for {ports} in chain {chain.path} of nftables"
+
+
 def _plan_chain(config: FirewallConfig, chain: NftChain, table: list[NftChain]) -> Iterator[str]:
     position = find_default_denial(chain, table)
     effective = []
@@ -78,7 +92,8 @@ def _plan_chain(config: FirewallConfig, chain: NftChain, table: list[NftChain]) 
 
 def _list_rules(config: FirewallConfig, chain: NftChain, ports: list[str]) -> Iterator[str]:
     """Yield the rules exactly as nft prints them. They mirror those of iptables.py."""
-    if chain.hook == "forward" and config.outbound_only:
+    is_withheld = config.withholds(_name_rule(chain))
+    if chain.hook == "forward" and (config.outbound_only or is_withheld):
         yield f"oifgroup {BRIDGE_GROUP} ct state established,related accept"
     elif chain.hook != "input":
         yield f"oifgroup {BRIDGE_GROUP} accept"
@@ -86,7 +101,9 @@ def _list_rules(config: FirewallConfig, chain: NftChain, ports: list[str]) -> It
         yield f"iifgroup {BRIDGE_GROUP} accept"
         return
     if chain.family != "ip" and not config.outbound_only:
-        yield f'{"iifname" if chain.hook == "input" else "oifname"} "{WIREGUARD_INTERFACE}" accept'
+        yield f'{"iifname" if chain.hook == "input" else "oifname"} "{config.wireguard_interface}" accept'
+    if is_withheld:
+        return
     for port in ports:
         number, protocol = port.split("/")
         yield f"{protocol} dport {number} accept"

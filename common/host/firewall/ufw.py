@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import product
+from typing import NamedTuple
 
 from common.host.firewall.allow_lists import PortRange, parse_port
 from common.host.firewall.commands import FirewallError, query_if_available
@@ -27,6 +28,11 @@ _ALLOW_TARGETS = ("ACCEPT", "ufw-user-limit-accept", "ufw6-user-limit-accept")
 _LOCK_FILE = "/run/ufw.lock"  # every ufw command holds it
 _LOCK_TIMEOUT = 60  # seconds
 _LOCK_POLL_INTERVAL = 0.1  # seconds
+
+
+class _Change(NamedTuple):
+    commands: list[str]
+    rule: str = ""  # names the rule that the commands put into effect
 
 
 @contextmanager
@@ -55,21 +61,34 @@ def _try_lock(descriptor: int) -> bool:
 def plan_ufw(config: FirewallConfig, tables: Sequence[FilterTable]) -> Iterator[str]:
     if config.enabled and not any(table.has_active_ufw for table in tables):
         return
+    for change in _plan_changes(config, tables):
+        if not config.withholds(change.rule):
+            yield from change.commands
+
+
+def list_missing_ufw_rules(config: FirewallConfig, tables: Sequence[FilterTable]) -> list[str]:
+    """Name the rules for Shoal's own ports that are not in effect."""
+    if not any(table.has_active_ufw for table in tables):
+        return []
+    return [change.rule for change in _plan_changes(config, tables) if change.rule]
+
+
+def _plan_changes(config: FirewallConfig, tables: Sequence[FilterTable]) -> Iterator[_Change]:
     comments = dict(_PORT_RULE.findall(query_if_available("ufw show added")))
     rule_lists = [_list_ufw_rules(table) for table in tables]
     for port in config.inbound_ports:
         # ufw would replace the administrator's rule for the port, even if that rule denies it.
         if port not in comments and port.partition("/")[0] not in comments:
-            yield f"ufw allow {port} comment {OWNER_COMMENT}"
+            yield _Change([f"ufw allow {port} comment {OWNER_COMMENT}"], f"Shoal's rule `ufw allow {port}`")
 
     for port, comment in comments.items():
         if comment != OWNER_COMMENT:
             continue
         if port not in config.inbound_ports:
-            yield f"ufw delete allow {port}"
+            yield _Change([f"ufw delete allow {port}"])
         elif any(_precedes_denial(parse_port(port), rules) for rules in rule_lists):
-            yield f"ufw delete allow {port}"
-            yield f"ufw allow {port} comment {OWNER_COMMENT}"
+            commands = [f"ufw delete allow {port}", f"ufw allow {port} comment {OWNER_COMMENT}"]
+            yield _Change(commands, f"ufw's denial after Shoal's rule for port {port}")
 
 
 def _list_ufw_rules(table: FilterTable) -> list[IptablesRule]:

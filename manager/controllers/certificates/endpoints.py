@@ -128,6 +128,7 @@ def _apply_settings(config: WebConfig, request: WebSettingsRequest, vault: Vault
         )
     if request.health_port is not None:
         fields["health_port"] = request.health_port
+        fields["opens_health_port"] = bool(request.health_port)
     if request.labels is not None:
         fields["traefik"] = request.labels == "traefik"
     changed = replace(config, **fields)

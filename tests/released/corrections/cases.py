@@ -3,7 +3,11 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from tests.released.corrections.host_firewall import route_through_laptop
+from tests.released.corrections.host_firewall import (
+    reload_firewall_with_other_root,
+    route_through_laptop,
+    set_health_port,
+)
 from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.loopback_logs import deploy_log_senders
 from tests.released.corrections.published_ports import connect_over_ipv6, restart_host_process
@@ -63,6 +67,8 @@ CORRECTIONS = {
     "lost-layer": Correction("Lost registry content", "claimed", "missing", scenario=remove_node_with_image, workers=1),
     "initdb": Correction("Recreated volumes", "lost", "recreated", scenario=remove_node_with_project_files, workers=1),
     "lost-client": Correction("Interrupted one-off commands", wrong="lost", right="halfway"),
+    "other-root": Correction("Other root directories", "lost", "restored", scenario=reload_firewall_with_other_root),
+    "health-port": Correction("Health port in the firewall", "closed", "open", scenario=set_health_port),
     "laptop-router": Correction("Routing laptops", "routed", "dropped", True, scenario=route_through_laptop),
     "production-keys": Correction("Production's keys on a laptop", "problem", "working", is_development=True),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),

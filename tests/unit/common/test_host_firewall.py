@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from common.host.firewall import config, sync, ufw
 from common.host.firewall.iptables import plan_iptables
 from common.host.firewall.iptables_listing import FilterTable
+from common.host.firewall.withheld import follow_ufw_changes
 
 UFW_CHAINS = """\
 -P INPUT DROP
@@ -115,3 +116,80 @@ def test_ufw_rule_of_the_administrator_opens_a_published_port_of_a_development_n
         "iptables -w -I SHOAL-UFW 1 -s 192.0.2.1/32 -j DROP",
         "iptables -w -I SHOAL-UFW 2 -p tcp -m conntrack --ctorigdstport 8080 -j ACCEPT",
     ]
+
+
+DENY_5432 = "-p tcp -m tcp --dport 5432 -j DROP"
+INBOUND_FORWARDING = "--dst-group 0x5348 -j ACCEPT"
+
+
+def write_config_of_0_7_0(restricted_ports: list[str] | None) -> None:
+    stored = {"enabled": True, "ports": [], "service_ports": [], "bridges": [], "firewalld_entries": []}
+    config.CONFIG_FILE.write_text(json.dumps({**stored, "restricted_ports": restricted_ports}))
+
+
+def refresh_other_root(listening: list[str], in_use: list[str] | None) -> str:
+    return "\n".join(sync.refresh([], listening, daemon=sync.DaemonFacts(has_other_root=True, ports_in_use=in_use)))
+
+
+def test_upgrade_with_another_root_enforces_only_later_ufw_rules(rules: list[str]) -> None:
+    write_config_of_0_7_0([])
+    rules.append(DENY_5432)
+    assert "5432" not in refresh_other_root([], [])
+    assert "ufw's rule `deny 5432/tcp` is not in effect for published ports" in sync.list_withheld_changes()
+
+    rules.append(DENY_5432.replace("5432", "6379"))
+    commands = refresh_other_root([], [])
+    assert "6379" in commands
+    assert "5432" not in commands
+
+    sync.enable([])
+    assert "5432" in refresh_other_root([], [])
+    assert sync.list_withheld_changes() == []
+
+
+def test_upgrade_with_another_root_restores_only_outbound_connections_if_a_reboot_had_closed_all(
+    rules: list[str],
+) -> None:
+    write_config_of_0_7_0([])
+    commands = refresh_other_root([], [])
+    assert "--src-group 0x5348 -j ACCEPT" in commands
+    assert INBOUND_FORWARDING not in commands
+    assert "published ports in chain FORWARD of iptables" in sync.list_withheld_changes()[0]
+    assert INBOUND_FORWARDING in "\n".join(sync.plan_enable([]).commands)
+
+
+def test_port_in_use_at_the_upgrade_stays_closed_until_it_is_requested_again(rules: list[str]) -> None:
+    api = ["2376/tcp"]
+    write_config_of_0_7_0([])
+    for listening, in_use in (([], None), ([], api), (api, api), ([], None), ([], api), (api, api)):
+        assert "2376" not in refresh_other_root(listening, in_use)
+    refresh_other_root([], [])
+    assert "ufw allow 2376/tcp" in refresh_other_root(api, api)
+
+
+def test_root_that_moves_after_the_upgrade_withholds_nothing(rules: list[str]) -> None:
+    write_config_of_0_7_0([])
+    refresh()
+    assert INBOUND_FORWARDING in refresh_other_root([], [])
+
+
+@pytest.mark.parametrize("restricted_ports", [[], None])
+def test_health_port_needs_consent_and_no_allow_list(rules: list[str], restricted_ports: list[str] | None) -> None:
+    def is_opened(*, has_consent: bool) -> bool:
+        daemon = sync.DaemonFacts(health_port="443/tcp", opens_health_port=has_consent)
+        return OPEN_443 in sync.refresh([], daemon=daemon)
+
+    write_config_of_0_7_0(restricted_ports)
+    assert not is_opened(has_consent=False)
+    assert sync.list_withheld_changes() == ["Shoal's rule that opens port 443/tcp is not in effect"]
+    assert is_opened(has_consent=True)
+    rules.append(ALLOW_LIST)
+    assert not is_opened(has_consent=True)
+
+
+@given(enforced=RULE_LISTS, seen=RULE_LISTS, desired=RULE_LISTS)
+def test_only_changed_ufw_rules_change_their_effect(enforced: list[str], seen: list[str], desired: list[str]) -> None:
+    assert follow_ufw_changes(enforced, seen, seen) == enforced
+    added = {*desired} - {*seen}
+    deleted = {*seen} - {*desired}
+    assert {*follow_ufw_changes(enforced, seen, desired)} == ({*enforced} - deleted) | added

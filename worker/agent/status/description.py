@@ -41,11 +41,11 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
         runtimes=[*available_runtimes(settings)],
         subnets=routed_host_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
-        is_server=not settings.dev and not settings.instance_suffix and is_server(),
+        is_server=not settings.dev and settings.is_installed and is_server(),
         is_development=settings.dev,
         features=SUPPORTED_FEATURES,
         exposes_all_containers=settings.managers_reach == "all",
-        has_docker=not settings.instance_suffix and _has_docker(),
+        has_docker=settings.is_installed and _has_docker(),
     )
 
 

@@ -16,12 +16,13 @@ import structlog
 from msgspec.structs import replace
 
 from common.host.firewall import sync
-from common.host.firewall.config import load_config
+from common.host.firewall.config import SETUP_COMMAND, load_config
 from common.host.firewall.firewalld import select_bridge_patterns
 from common.host.firewall.iptables import CHAIN_PREFIX
 from common.host.firewall.nft_listing import NftChain
 from common.host.firewall.ufw import UFW_RULE_CHAINS
 from common.model import NodeDescription
+from common.protocol.checkup import WARNING, DoctorFinding
 from common.settings import DaemonSettings
 from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
 from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_networks, read_host_ruleset
@@ -49,6 +50,8 @@ class _SyncInputs(NamedTuple):
     ports: list[str]
     service_ports: list[str] | None
     bridges: list[str]
+    daemon: sync.DaemonFacts
+    withholds_changes: bool
 
 
 class HostFirewallWatcher:
@@ -71,23 +74,49 @@ class HostFirewallWatcher:
         self._synced: _SyncInputs | None = None
         self._next_sync = 0.0
         self._api_port = 0
+        self._configured_api_port: int | None = None
+        self._health_port: str | None = None
+        self._opens_health_port = False
+        self._withheld_changes: list[str] = []
         self._changed = asyncio.Event()
 
     def set_api_port(self, port: int) -> None:
         """Allow the port of the cluster's TCP API, or none if it is 0."""
         self._api_port = port
+        self._request_sync()
+
+    def set_configured_api_port(self, port: int) -> None:
+        if port != self._configured_api_port:
+            self._configured_api_port = port
+            self._request_sync()
+
+    def set_health_port(self, port: int, is_opened: bool) -> None:
+        """Record the port of the health URL, or none if it is 0. `is_opened` is the cluster's consent to allow it."""
+        name = f"{port}/tcp" if port else ""
+        if (name, is_opened) != (self._health_port, self._opens_health_port):
+            self._health_port = name
+            self._opens_health_port = is_opened
+            self._request_sync()
+
+    def _request_sync(self) -> None:
         self._next_sync = 0.0
         self._changed.set()
+
+    def list_findings(self) -> list[DoctorFinding]:
+        step = f"an upgrade opens and closes no port: to enforce the rule, run `{SETUP_COMMAND}` on that node"
+        return [DoctorFinding(level=WARNING, topic="firewall", text=text, next=step) for text in self._withheld_changes]
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         return replace(node, blocking_firewall_chain=self._blocking_chain)
 
     async def restore_at_boot(self) -> None:
         """Restore the rules before the first container connects out. `run` retries and logs a failure."""
-        if not self._settings.instance_suffix:
+        if self._settings.is_installed:
             with suppress(OSError):  # includes the timeout
                 async with asyncio.timeout(_BOOT_TIMEOUT):
-                    await asyncio.to_thread(sync.refresh, (), outbound_only=self._settings.dev)
+                    await asyncio.to_thread(
+                        sync.refresh, (), outbound_only=self._settings.dev, daemon=self._describe_daemon()
+                    )
 
     async def run(self) -> None:
         with closing(await self._threads.run(partial(RulesetMonitor, self._changed), RulesetMonitor.close)) as monitor:
@@ -99,8 +128,7 @@ class HostFirewallWatcher:
             monitor.arm()
             ruleset, cpu_seconds = await self._threads.run(_read_ruleset_timed)
             is_due = time.monotonic() >= self._next_sync
-            # The setup covers only the daemon with the default root.
-            if (is_due or ruleset is not previous) and not self._settings.instance_suffix:
+            if (is_due or ruleset is not previous) and self._settings.is_installed:
                 await self._restore_rules(ruleset, is_due=is_due)
             if ruleset is not previous or self._blocking_chain:
                 self._blocking_chain = self._find_blocking_chain(await self._threads.run(read_host_ruleset))
@@ -110,7 +138,7 @@ class HostFirewallWatcher:
                 await monitor.wait(self._seconds_until_sync())
 
     def _seconds_until_sync(self) -> float:
-        if self._settings.instance_suffix:
+        if not self._settings.is_installed:
             return SCAN_PERIOD
         return max(0.0, self._next_sync - time.monotonic())
 
@@ -124,9 +152,10 @@ class HostFirewallWatcher:
         try:
             config = load_config()
             if not (config and config.enabled):
+                self._withheld_changes = []
                 self._next_sync = time.monotonic() + _RETRY_INTERVAL
                 return
-            inputs = await self._collect_inputs(ruleset)
+            inputs = await self._collect_inputs(ruleset, withholds_changes=config.withholds_changes)
             if is_due or inputs != self._synced:
                 await self._sync(inputs)
         except OSError as error:
@@ -145,26 +174,53 @@ class HostFirewallWatcher:
         self._synced = inputs
 
         commands = await asyncio.to_thread(
-            sync.refresh, inputs.ports, inputs.service_ports, inputs.bridges, outbound_only=self._settings.dev
+            sync.refresh,
+            inputs.ports,
+            inputs.service_ports,
+            inputs.bridges,
+            outbound_only=self._settings.dev,
+            daemon=inputs.daemon,
         )
         if commands:
             log.info("updated the host's firewall", commands=commands)
             self._next_sync = 0.0  # the firewall may have been reloading meanwhile
+        self._withheld_changes = await asyncio.to_thread(sync.list_withheld_changes)
 
-    async def _collect_inputs(self, ruleset: HostRuleset) -> _SyncInputs:
+    async def _collect_inputs(self, ruleset: HostRuleset, *, withholds_changes: bool) -> _SyncInputs:
         bridges = [network.options.interface for network in list_routed_networks(self._catalog)]
         patterns = await asyncio.to_thread(select_bridge_patterns, bridges)
 
-        udp_ports = [self._settings.wireguard_port, *sorted(self._firewall.tunnel_ports)]
         listening = self._firewall.listening_ports
         if listening is not None and self._api_port:
             listening = listening | {self._api_port}
         return _SyncInputs(
             chains=[chain for chain in ruleset.chains if chain.hook or chain.name.startswith(_WATCHED_CHAINS)],
-            ports=[f"{self._settings.peers_port}/tcp", *(f"{port}/udp" for port in udp_ports)],
+            ports=self._list_node_ports(),
             service_ports=None if listening is None else [f"{port}/tcp" for port in sorted(listening)],
             bridges=patterns,
+            daemon=self._describe_daemon(),
+            withholds_changes=withholds_changes,
         )
+
+    def _list_node_ports(self) -> list[str]:
+        udp_ports = [self._settings.wireguard_port, *sorted(self._firewall.tunnel_ports)]
+        return [f"{self._settings.peers_port}/tcp", *(f"{port}/udp" for port in udp_ports)]
+
+    def _describe_daemon(self) -> sync.DaemonFacts:
+        return sync.DaemonFacts(
+            has_other_root=bool(self._settings.instance_suffix),
+            wireguard_interface=self._settings.wireguard_interface,
+            ports_in_use=self._list_ports_in_use(),
+            health_port=self._health_port,
+            opens_health_port=self._opens_health_port,
+        )
+
+    def _list_ports_in_use(self) -> list[str] | None:
+        listening = self._firewall.listening_ports
+        if listening is None or self._configured_api_port is None:
+            return None
+        tcp_ports = sorted(port for port in (*listening, self._configured_api_port) if port)
+        return [*self._list_node_ports(), *(f"{port}/tcp" for port in tcp_ports)]
 
 
 def _read_ruleset_timed() -> tuple[HostRuleset, float]:

@@ -46,7 +46,7 @@ class WireGuardTunnel:
     def __init__(
         self, settings: DaemonSettings, threads: NetnsThreadPool, local_node: Callable[[], LocalNodeInfo]
     ) -> None:
-        self._name = f"wg-shoal{settings.instance_suffix}"
+        self._name = settings.wireguard_interface
         self._table = f"{settings.nft_table}_wg"
         self._port = settings.wireguard_port
         self._log_path = settings.state / "network" / "wireguard.log"

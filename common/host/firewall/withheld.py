@@ -1,0 +1,76 @@
+"""Keeps an upgrade from opening or closing a port.
+
+Before 0.8.0, a daemon with another root never updated the firewall, which may therefore differ from the desired rules. The first daemon
+that maintains such a firewall records the differences, and withholds them until the administrator runs the setup again:
+
+1. A port that was in use, but that Shoal had not opened, stays closed for as long as it is in use.
+2. A rule of the setup that was missing is not restored. Only the containers' outbound connections always are.
+3. ufw's rules apply to published ports as they did. Later changes of those rules take effect.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from common.host.firewall.config import FirewallConfig, WithheldChanges
+from common.host.firewall.iptables_listing import parse_rule
+
+_UFW_ACTIONS = {"DROP": "deny", "REJECT": "reject"}
+_UFW_CONDITIONS = (("i", "on"), ("s", "from"), ("ctorigdst", "to"), ("ctorigdstport", "port"), ("p", "proto"))
+
+
+def update_withheld_ports(
+    withheld: WithheldChanges, known: Sequence[str], current: Sequence[str], in_use: Sequence[str] | None
+) -> WithheldChanges:
+    """Apply rule 1. The configuration listed the ports `known` and now lists `current`. `in_use` is None until managers respond."""
+    if not withheld.has_all_ports:
+        added = [port for port in (*current, *(in_use or ())) if port not in known]
+        return replace(withheld, ports=sorted({*withheld.ports, *added}), has_all_ports=in_use is not None)
+    if in_use is None:
+        return withheld
+    return replace(withheld, ports=[port for port in withheld.ports if port in in_use])
+
+
+def follow_ufw_changes(enforced: Sequence[str], seen: Sequence[str], desired: Sequence[str]) -> list[str]:
+    """Apply rule 3: return the `enforced` rules with only the changes that lead from `seen` to `desired`."""
+    rules = [rule for rule in enforced if rule in desired or rule not in seen]
+    for index, rule in enumerate(desired):
+        if rule not in seen and rule not in rules:
+            successors = (rules.index(later) for later in desired[index + 1 :] if later in rules)
+            rules.insert(next(successors, len(rules)), rule)
+    return rules
+
+
+def describe_withheld_changes(config: FirewallConfig, setup_commands: Sequence[str]) -> list[str]:
+    """Describe each rule that is not in effect. `setup_commands` are those that the setup would run."""
+    if not setup_commands:
+        return []
+    opening = "\n".join(command for command in setup_commands if "--ctorig" not in command)
+    closed = [port for port in config.withheld_ports if re.search(rf"[ =]{port.partition('/')[0]}[ /]", opening)]
+    descriptions = [f"Shoal's rule that opens port {port} is not in effect" for port in closed]
+    if config.withheld:
+        descriptions += (f"{rule} is not in effect" for rule in config.withheld.rules)
+        descriptions += _describe_ufw_differences(config.withheld)
+    return list(dict.fromkeys(descriptions))
+
+
+def _describe_ufw_differences(withheld: WithheldChanges) -> Iterator[str]:
+    for tool, seen in withheld.seen_ufw_rules.items():
+        enforced = withheld.enforced_ufw_rules[tool]
+        for rule in seen:
+            if rule not in enforced:
+                yield f"ufw's rule `{_describe_ufw_rule(rule)}` is not in effect for published ports"
+        for rule in enforced:
+            if rule not in seen:
+                yield f"ufw's former rule `{_describe_ufw_rule(rule)}` still applies to published ports"
+
+
+def _describe_ufw_rule(translated: str) -> str:
+    rule = parse_rule(translated)
+    action = _UFW_ACTIONS.get(rule.target, "allow")
+    conditions = {word: rule.options[name] for name, word in _UFW_CONDITIONS if name in rule.options}
+    if conditions.keys() == {"port", "proto"}:
+        return f"{action} {conditions['port']}/{conditions['proto']}"
+    return " ".join([action, *(f"{word} {value}" for word, value in conditions.items())])

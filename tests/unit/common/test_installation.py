@@ -1,0 +1,29 @@
+"""Tests which daemon counts as the host's installed one."""
+
+from pathlib import Path
+
+import pytest
+
+from common import installation
+from common.settings import DaemonSettings
+
+
+@pytest.mark.parametrize(
+    ("config", "unit", "root", "expected"),
+    [
+        ("", "", "/var/lib/shoal", True),
+        ("", "", "/srv/second", False),
+        ('root = "/srv/disk/"', "", "/srv/disk", True),
+        ('root = "/srv/disk"', "", "/var/lib/shoal", False),
+        ("", "shoald.service", "/srv/drop-in", True),
+        ("", "shoald-copy.service", "/srv/second", False),
+        ("root = ", "", "/srv/second", False),
+    ],
+)
+def test_installed_daemon_has_the_declared_root_or_runs_in_the_unit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, config: str, unit: str, root: str, expected: bool
+) -> None:
+    monkeypatch.setattr(installation, "HOST_CONFIG_FILE", tmp_path / "shoald.toml")
+    monkeypatch.setenv("SHOALD_UNIT", unit)
+    installation.HOST_CONFIG_FILE.write_text(config)
+    assert DaemonSettings(root=Path(root)).is_installed == expected
