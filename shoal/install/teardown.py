@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -89,11 +90,16 @@ def _remove_networks(settings: DaemonSettings) -> None:
 
 def _turn_forwarding_off(settings: DaemonSettings) -> None:
     """Undo what the daemon turned on, before its filter for the uplinks is deleted. Forwarding stays on if others may rely on it."""
-    if _has_other_forwarding_user(settings):
-        return
     claimed = read_claimed_versions(settings) & links.list_forwarded_versions()
-    for version in claimed - list_declared_versions():
-        links.set_sysctl(links.IP_FORWARDING_SYSCTLS[version], "0")
+    for version in sorted(claimed - list_declared_versions()):
+        name = links.IP_FORWARDING_SYSCTLS[version]
+        if _has_other_forwarding_user(settings):
+            sys.stderr.write(
+                f"WARNING: IPv{version} forwarding stays on, because another program may need it, so this host may route for "
+                f"its neighbors: reboot, or run `sysctl {name.replace('/', '.')}=0`\n"
+            )
+        else:
+            links.set_sysctl(name, "0")
 
 
 def _has_other_forwarding_user(settings: DaemonSettings) -> bool:

@@ -1,5 +1,6 @@
 """Tests the firewall's upkeep on a server with another root directory and a health port, across an upgrade."""
 
+import re
 import sys
 from pathlib import Path
 
@@ -33,8 +34,9 @@ def wait_for_open_ports(lab: VersionedLab, expected: set[int]) -> None:
 
 
 def read_firewall_findings(host: VersionedHost) -> str:
-    findings = host.shoal("doctor", "--format", "{{.Topic}}: {{.Text}}: {{.Next}}").splitlines()
-    return "\n".join(line for line in findings if line.startswith("firewall"))
+    """Return the findings even if one is an error, as while the upgraded daemon is still adding its bridge to firewalld."""
+    doctor = f"{sys.executable} -m shoal doctor --format '{{{{.Topic}}}}: {{{{.Text}}}}: {{{{.Next}}}}'"
+    return host.run("env", f"PYTHONPATH={REPO}", "sh", "-c", f"{doctor} | sed -n /^firewall/p")
 
 
 def start_release(lab: VersionedLab, name: str) -> VersionedHost:
@@ -59,7 +61,7 @@ def upgrade(host: VersionedHost) -> None:
     host.install_current()
     host.start()
     until(
-        lambda: all(port in read_firewall_findings(host) for port in ("2376", "8404")),
+        lambda: {"2376", "8404"} <= {*re.findall(r"\d+", read_firewall_findings(host))},
         "doctor names the ports",
         timeout=90,
     )
@@ -109,3 +111,4 @@ def test_upgrade_opens_no_port_until_a_command_does(name: str) -> None:
         wait_for_open_ports(lab, {5432, 6379, 8405})
         set_up_firewall(host, REPO)
         wait_for_open_ports(lab, {2376, 5432, 6379, 8405})
+        until(lambda: not read_firewall_findings(host), "doctor is satisfied", timeout=60)
