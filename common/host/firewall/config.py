@@ -17,7 +17,15 @@ WIREGUARD_INTERFACE = "wg-shoal"
 OWNER_COMMENT = "shoal"
 SETUP_COMMAND = "shoald setup --firewall --yes"
 _PORT = re.compile(r"[1-9][0-9]{0,4}/(tcp|udp)")
-_REQUIRED_FIELDS = ("enabled", "ports", "service_ports", "bridges", "firewalld_entries")
+_DEFAULTS_OF_LATER_FIELDS = {  # that the files of earlier releases lack
+    "restricted_ports": None,
+    "outbound_only": False,
+    "wireguard_interface": WIREGUARD_INTERFACE,
+    "health_port": "",
+    "opens_health_port": False,
+    "is_maintained": False,
+    "withheld": None,
+}
 
 
 @dataclass
@@ -87,12 +95,10 @@ class FirewallConfig:
 def load_config() -> FirewallConfig | None:
     """Return the configuration, or None if the administrator has not decided yet. Raises FirewallError."""
     try:
-        stored = dict(json.loads(CONFIG_FILE.read_text()))
-        values = {name: stored[name] for name in _REQUIRED_FIELDS}
-        values.update((each.name, stored[each.name]) for each in fields(FirewallConfig) if each.name in stored)
-        if values.get("withheld") is not None:
-            values["withheld"] = WithheldChanges(**values["withheld"])
-        config = FirewallConfig(**values)
+        stored = {**_DEFAULTS_OF_LATER_FIELDS, **json.loads(CONFIG_FILE.read_text())}
+        if stored["withheld"] is not None:
+            stored["withheld"] = WithheldChanges(**stored["withheld"])
+        config = FirewallConfig(**{each.name: stored[each.name] for each in fields(FirewallConfig)})
         for port in (*config.open_ports, *config.withheld_ports):
             if not _PORT.fullmatch(port):
                 raise ValueError(f"invalid port {port!r}")

@@ -171,6 +171,7 @@ import worker.network.base
 import worker.network.checks
 import worker.network.doctor.foreign_firewalls
 import worker.network.firewall.firewall
+import worker.network.firewall.host_forwarding
 import worker.network.kernel.links
 import worker.network.kernel.rtnl
 import worker.network.model.live
@@ -429,6 +430,7 @@ FILES: dict[str, Any] = {
     "recovery journal file": worker.storage.recovery.journal.RecoveryJournal,
     "backup plan status file": worker.storage.backups.timing.BackupStatus,
     "network sandbox file": worker.network.model.records.SandboxRecord,
+    "forwarding record file": worker.network.firewall.host_forwarding._ForwardingRecord,
     "port hold file": worker.network.services.foreign_ports.PortHold,
     "WireGuard keyring file": worker.network.wireguard.keys.WireGuardKeyring,
     "build cache mount file": worker.builder.cachemounts.CacheMount,
@@ -630,6 +632,7 @@ INTERNAL: tuple[type, ...] = (
     worker.network.firewall.firewall.PortForward,
     worker.network.kernel.links.BridgeSpec,
     worker.network.kernel.rtnl.NetworkLink,
+    worker.network.kernel.rtnl.NextHop,
     worker.network.model.live.BridgeFirewallRules,
     worker.network.model.options.BridgeOptions,
     worker.network.names.resolver_supervisor.SandboxDnsConfig,
