@@ -28,8 +28,8 @@ from common.model.kinds import kind_noun
 from common.notation.web import normalize_hostname
 from common.previews import iter_preview_prefixes
 from manager.registry.queries import repository_names
-from manager.scheduling.scheduler.constraints import parse_constraint
 from manager.state.bootstrap import is_predefined_network
+from manager.state.constraints import parse_constraint
 from manager.state.lookup import require_object, summarize_names
 from manager.state.previews.previews import find_group_of_stack, find_reserving_preview
 from manager.state.references import find_references

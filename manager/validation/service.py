@@ -10,7 +10,7 @@ from common.compose.runtime_policy import MAX_READY_TIMEOUT, parse_ready_timeout
 from common.errors import InvalidArgument, Unsupported
 from common.model import EndpointSpec, PortConfig, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig
 from common.model.service import OVERLAPS, Limit, Placement, Reservation, ResourceRequirements, TaskRestartPolicy
-from manager.scheduling.scheduler.constraints import parse_constraint
+from manager.state.constraints import parse_constraint
 from manager.state.tasks import cron
 from manager.store.indices import claimed_ports
 from manager.validation.autoscale import check_autoscale

@@ -17,7 +17,6 @@ from common.model import Node, PortConfig, Task, TaskSpec, TaskState
 from common.model.feature_gates import SIDECARS
 from common.model.service import NodePin, Placement
 from common.model.shared import Platform
-from manager.scheduling.scheduler.constraints import fits_platform, normalize_architecture, parse_constraint
 from manager.scheduling.scheduler.devices import (
     DeviceFilter,
     NvidiaRuntimeFilter,
@@ -32,6 +31,7 @@ from manager.scheduling.scheduler.usage import (
     port_keys,
     task_reservation,
 )
+from manager.state.constraints import fits_platform, normalize_architecture, parse_constraint
 
 _UNCONSTRAINED = Placement()
 

@@ -6,7 +6,7 @@ from common.errors import InvalidArgument
 from common.model import Node, NodeDescription, NodeSpec, NodeStatus
 from common.model.node import EngineDescription
 from common.model.shared import Platform
-from manager.scheduling.scheduler.constraints import fits_platform, parse_constraint
+from manager.state.constraints import fits_platform, parse_constraint
 
 NODE = Node(
     id="abc",
