@@ -45,6 +45,9 @@ def print_progress_messages(messages: Iterable[dict[str, Any]], *, quiet: bool =
         for message in messages:
             if message.get("error"):
                 raise ApiError(500, str(message["error"]))
+            if "warning" in message:
+                area.finish()
+                print(f"WARNING: {escape_control_chars(str(message['warning']))}", file=sys.stderr)
             if "stream" in message:
                 area.finish()
                 sys.stdout.write(message["stream"])

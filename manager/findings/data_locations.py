@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from common.compose.names import STACK_LABEL
 from common.model import Node, Service, Task
 from common.protocol.checkup import WARNING
-from common.specs.bind_mounts import is_within
+from common.specs.inner_volumes import find_outer_mount
 from common.specs.volume_names import SLOT_TEMPLATE
 from manager.findings.finding import Finding, Kind
 from manager.findings.images import missing_image_findings
@@ -46,14 +46,12 @@ def _hidden_data_findings(view: StoreView, service: Service) -> Iterator[Finding
     container = service.spec.task_template.container_spec
     if container is None or not view.size(Node, "anonymous_volume", service.spec.name):
         return
-    declared = {mount.target.rstrip("/") for mount in container.mounts if mount.anonymous}
     for pin in current_slot_pins(view, service):
         node = view.get(Node, pin.node_id)
         for volume in inherited_volumes(service, pin.slot, node) if node else ():
-            outer_mounts = [mount for mount in container.mounts if is_within(volume.path, (mount.target,))]
-            if volume.path in declared or not outer_mounts:
+            mount = find_outer_mount(container.mounts, volume.path)
+            if mount is None:
                 continue
-            mount = max(outer_mounts, key=lambda mount: len(mount.target))
             name = SLOT_TEMPLATE.sub(str(pin.slot), mount.source)
             if protection := _describe_protection(view, name):
                 text = (

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +25,7 @@ from cli.show.progress import print_progress_messages
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
 from cli.stack.confirm.announce import announce_remote_target
+from common.specs.inner_volumes import describe_missed_paths
 
 if TYPE_CHECKING:
     from common.responses.backups import BackupSnapshotJson
@@ -157,6 +160,19 @@ def snapshots(session: CliSession, target: str, volume: str, form: str, on: str,
         raw=raw_fields(Time="Time", Epoch="Epoch"),
         minor=("Age",),
     )
+    _warn_about_missed_paths(rows)
+
+
+def _warn_about_missed_paths(rows: Sequence[BackupSnapshotJson]) -> None:
+    """Print one warning for the snapshots of a volume that miss the same paths. `rows` are ordered from oldest to newest."""
+    groups = defaultdict[tuple[str, str], list[str]](list)
+    for row in rows:
+        if missed := describe_missed_paths(row.get("Tags", ())):
+            groups[row["Volume"], missed].append(row["ID"][:8])
+
+    for (volume, missed), ids in groups.items():
+        subject = f"snapshot {ids[0]}" if len(ids) == 1 else f"each of {len(ids)} snapshots ({ids[0]} to {ids[-1]})"
+        echo(escape_control_chars(f"WARNING: {subject} of volume {volume} {missed}"), err=True)
 
 
 def _list_snapshots_by_short_name(session: CliSession, source: dict[str, str], given: str) -> list[BackupSnapshotJson]:

@@ -17,9 +17,11 @@ from common.model import Target
 from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.protocol.backup_api import RESTORED_STATUS
 from common.settings import DaemonSettings
+from common.specs.inner_volumes import describe_missed_paths, format_missed_path_tags
 from worker.host.events import EventBus
 from worker.host.locks import KeyedLocks
 from worker.peers.client import PeerClient
+from worker.storage.backups.missed_paths import find_missed_paths
 from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
 from worker.storage.backups.restic import ResticRunner
 from worker.storage.backups.restore_check import check_snapshots_restore
@@ -140,6 +142,9 @@ class BackupOperations:
         created_at = original_creation_time(self.volumes.get(name))
         identity = self.volumes.ensure_identity(name)
         tags = format_snapshot_tags(identity, created_at, self.backup_id)
+        tags += format_missed_path_tags(find_missed_paths(name, self.quiescer.find_writers(name)))
+        if missed := describe_missed_paths(tags):
+            yield {"warning": f"the backup of volume {name} {missed}"}
         existing: list[BackupSnapshot] = []
         if tag:  # only scheduled snapshots expire others
             tags.append(tag)

@@ -12,6 +12,7 @@ from common.clock import is_in_future
 from common.errors import NotFound, ShoalError
 from common.ids import random_hex_id
 from common.protocol.backup_api import ScheduledVolume
+from common.specs.inner_volumes import describe_missed_paths
 from common.text.sizes import format_size
 from worker.images.layout import remove_tree
 from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
@@ -81,3 +82,5 @@ async def _check_snapshot(
         "status": f"Verified snapshot {snapshot.id[:8]} of volume {snapshot.volume} "
         f"({content}, taken at {format_snapshot_time(snapshot)})"
     }
+    if missed := describe_missed_paths(snapshot.tags):
+        yield {"warning": f"snapshot {snapshot.id[:8]} of volume {snapshot.volume} {missed}"}

@@ -9,6 +9,7 @@
     after-ID       this snapshot was taken after snapshot ID, whose time lay in the future
     point-ID-N     the timeline and number in the volume's history (worker/volumes/history.py)
     lacks-ID       snapshot ID has writes that the volume had lost, so this snapshot does not replace it
+    misses-PATH    the task had another volume at this path below the mount (common/specs/inner_volumes.py)
 
 A cluster's ID in these tags is its backup ID, which gets a new suffix with each recovery.
 
