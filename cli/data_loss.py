@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import ApiError
+from cli.api.errors import ApiError, CliError
 from cli.escape import escape_control_chars
 from cli.show.prompt import confirm, is_interactive
 
 if TYPE_CHECKING:
     from common.responses.nodes import DataLossWarningsJson
+    from common.responses.volumes import ClusterVolumeJson
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation if data would be lost")
 
@@ -31,6 +32,18 @@ def run_with_data_loss_check(client: DaemonClient, plan_path: str, action: Calla
     for warning in (action() or {}).get("Warnings") or ():
         if warning not in confirmed:
             print(f"WARNING: {escape_control_chars(warning)}", file=sys.stderr)
+
+
+def warn_about_removed_primaries(client: DaemonClient) -> None:
+    """Name the volumes that lost their node when a new quorum was forced. The response of that request cannot carry warnings."""
+    try:
+        volumes: list[ClusterVolumeJson] = client.get("/shoal/v1/cluster/volumes")
+    except CliError:  # the cluster has recovered, and `status` reports the same
+        return
+    for volume in volumes:
+        if volume.get("HomeState") == "removed":
+            for loss in volume["Losses"][-1:]:
+                print(escape_control_chars(f"WARNING: {loss['Message']}: {loss['Next']}"), file=sys.stderr)
 
 
 def _plan_warnings(client: DaemonClient, path: str) -> list[str]:

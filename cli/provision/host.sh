@@ -397,6 +397,21 @@ list_cluster_volumes() {
     done
 }
 
+# Prints "file NAME BASE64" for the node's assignments, and for each secret and config of its tasks as TASK_ID/NUMBER.
+print_task_files() {
+    [ -e "$DATA/session/assignments" ] || return 0
+    print_file assignments "$DATA/session/assignments"
+    for path in /run/shoal/tasks/*/[0-9]*; do
+        [ ! -f "$path" ] || print_file "${path#/run/shoal/tasks/}" "$path"
+    done
+}
+
+print_file() {
+    printf 'file %s ' "$1"
+    base64 -w 0 "$2" || exit 1
+    echo
+}
+
 is_anonymous() {
     grep -qsF '"com.docker.volume.anonymous"' "$1"
 }

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from common.responses.nodes import DataLossWarningsJson
 
 _VOLUMES_PATH = "shoal/v1/cluster/volumes"
+_MOUNT_PATH_LABEL = "shoal.path"
+_SERVICE_LABEL = "com.docker.swarm.service.name"
 
 
 class SurvivingVolume(NamedTuple):
@@ -40,6 +42,15 @@ def list_surviving_volumes(host: RemoteHost) -> list[SurvivingVolume]:
     lines = (line.partition(" ") for line in host.run("list_cluster_volumes").splitlines())
     by_name = {name: SurvivingVolume(name, taken_at) for name, _, taken_at in lines}
     return sorted(by_name.values())
+
+
+def describe_anonymous_volumes(host: RemoteHost) -> list[str]:
+    """Describe the anonymous volumes of the host's tasks, which the services of a new cluster do not inherit."""
+    lines = []
+    for volume in host.daemon.get("/volumes", filters={"label": [_MOUNT_PATH_LABEL]})["Volumes"] or ():
+        labels = volume["Labels"]
+        lines.append(f"{labels[_MOUNT_PATH_LABEL]} of service {labels.get(_SERVICE_LABEL, '?')}: {volume['Name']}")
+    return sorted(lines)
 
 
 def check_survivor(host: RemoteHost, facts: HostFacts) -> Iterator[Finding]:

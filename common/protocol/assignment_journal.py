@@ -36,14 +36,9 @@ class AssignmentJournal:
         """Return the stored assignments, which are empty if the file is missing or unreadable."""
         self._append_budget = 0
         try:
-            messages = [*_decode_frames(self._path.read_bytes())]
+            return decode_journal(self._path.read_bytes())
         except (OSError, msgspec.MsgspecError):
             return Assignments()
-
-        current = Assignments()
-        for message in messages:
-            current = message.assignments if isinstance(message, Complete) else merge_assignments(current, message)
-        return current
 
     def save(self, assignments: Assignments, updates: Sequence[Incremental] | None) -> None:
         """Persist `assignments`. `updates` holds the updates since the last call, or None to force a rewrite.
@@ -64,6 +59,14 @@ class AssignmentJournal:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         write_file_atomically(self._path, data)
         self._append_budget = max(len(data), MIN_APPEND_BUDGET)
+
+
+def decode_journal(data: bytes) -> Assignments:
+    """Return the assignments in the content of a journal file. Raises MsgspecError."""
+    current = Assignments()
+    for message in _decode_frames(data):
+        current = message.assignments if isinstance(message, Complete) else merge_assignments(current, message)
+    return current
 
 
 def merge_assignments(current: Assignments, message: Incremental) -> Assignments:

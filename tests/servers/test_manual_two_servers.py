@@ -1,5 +1,6 @@
 """Follows the guide for two servers through a real sshd: the loss of the first, the takeover, and its return."""
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -20,6 +21,23 @@ services:
 volumes:
   left: {x-shoal: {copies: 1}}
   right: {x-shoal: {copies: 1}}
+"""
+PROJECT_WITH_VALUES = """
+name: shop
+services:
+  db:
+    image: busybox
+    pull_policy: never
+    command: sleep 9999
+    stop_signal: SIGKILL
+    restart: always
+    environment: {POSTGRES_PASSWORD: "${POSTGRES_PASSWORD}"}
+    secrets: [api_key]
+    volumes: ["data:/data", /cache]
+secrets:
+  api_key: {external: true}
+volumes:
+  data: {x-shoal: {copies: 1, failover_after: 15s}}
 """
 
 
@@ -81,3 +99,34 @@ def test_survivor_takes_over_and_the_lost_server_rejoins(servers: Servers, manag
         reader.run_block("swarm leave")
         for name in NAMES:
             wait_for_replica(lost, name, ["before", "after"])
+
+
+def test_takeover_saves_the_values_of_a_fenced_database(servers: Servers) -> None:
+    laptop = servers.laptop
+    lost, survivor = servers.hosts
+    first, second = map(servers.address, servers.hosts)
+    addresses = {"root@203.0.113.1": first, "root@203.0.113.2": second}
+    with Reader(servers.lab, "docs/guides/two-servers.md", str(laptop.directory), laptop.command, addresses) as reader:
+        reader.run_block("cluster create")
+        servers.lab.each(lambda host: host.docker("load", "--input", str(busybox_archive())))
+        (laptop.directory / "compose.yaml").write_text(PROJECT_WITH_VALUES)
+        reader.run("printf hunter2 | shoal secret create api_key -; shoal env set POSTGRES_PASSWORD='c0rrect $horse'")
+        laptop.shoal("node", "update", "--availability", "pause", lost.name)
+        laptop.shoal("up", "--wait")
+        laptop.shoal("node", "update", "--availability", "active", lost.name)
+        append_row(servers, "db", "before")
+        wait_for_replica(lost, "data", ["before"])
+
+        lost.kill()
+        statuses = ("ps", "--all", "--format", "{{.Status}}")
+        until(lambda: re.search("paused by fencing|Exited", survivor.docker(*statuses)), "fencing", timeout=20, every=1)
+        output = reader.run_block("take-over", {"take-over": "take-over --yes"})
+        assert "hunter2" not in output
+        assert "c0rrect" not in output
+        anonymous_volume = re.search(r"/cache of service shop_db: (\w+)", output)[1]
+
+        reader.run_block("env import")
+        laptop.shoal("up", "--wait")
+        values = laptop.shoal("compose", "exec", "-T", "db", "sh", "-c", "echo $POSTGRES_PASSWORD; cat /run/secrets/*")
+        assert values.splitlines()[-2:] == ["c0rrect $horse", "hunter2"]
+        assert anonymous_volume in laptop.shoal("volume", "ls", "--quiet")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 import click
 
@@ -14,7 +15,9 @@ from cli.api.errors import CliError
 from cli.commands.cluster.hosts import parse_hosts, plan_options
 from cli.commands.swarm.encryption import encryption_option
 from cli.context_pin import PinnedContext, load_pinned_context
+from cli.data_loss import warn_about_removed_primaries
 from cli.endpoint import context_address_parser
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.manager_selection import PROBE_TIMEOUT, identify_cluster
 from cli.node_addresses import login_labels
@@ -27,17 +30,24 @@ from cli.provision.nodes import fetch_node, update_node
 from cli.provision.progress import HostProgress, Report, wait_until
 from cli.provision.prompt import show_plan
 from cli.provision.remote import RemoteHost
+from cli.provision.saved_values import fetch_task_values, write_task_values
 from cli.provision.survey import inspect_hosts
-from cli.provision.takeover import SurvivingVolume, adopt_volumes, check_survivor, list_surviving_volumes
-from cli.show.prompt import confirm
+from cli.provision.takeover import (
+    SurvivingVolume,
+    adopt_volumes,
+    check_survivor,
+    describe_anonymous_volumes,
+    list_surviving_volumes,
+)
+from cli.show.prompt import confirm, is_interactive
 
 _NEW_CLUSTER_NOTICE = """This server has no copy of the cluster's state, so it stops its tasks and starts a new cluster.
 You will have to deploy your projects again, and to recreate secrets, stored variables, users and backup targets.
-Your data needs the old passwords and keys: if you have no copy, first read them from the containers that still run here.
+Your data needs the old passwords and keys: the values that this server's tasks have are first saved to a file.
 If you have a cluster backup, `shoal cluster restore` on a new server keeps all of these instead.
 Volumes that are not listed, including anonymous ones, start empty."""
 _SAME_CLUSTER_NOTICE = """This server keeps the cluster's state, and removes the other node.
-Volumes that only the other server had start empty."""
+Volumes that only the other server had start empty, or wait for a restore if they have a backup schedule."""
 
 
 @dataclass(frozen=True)
@@ -79,9 +89,13 @@ def take_over(name: str, encryption: str | None, dry_run: bool, yes: bool, survi
     volumes = list_surviving_volumes(host)
     show_plan([("VOLUME", "DATA"), *((volume.name, volume.describe_data()) for volume in volumes)], ())
     print(_SAME_CLUSTER_NOTICE if has_state else _NEW_CLUSTER_NOTICE, flush=True)
+    if not has_state:
+        _warn_about_anonymous_volumes(host)
     if dry_run:
         return
     confirm(yes, "The other server must stay off.", f"{NOTHING_CHANGED} In a script, pass --yes.")
+    if not has_state:
+        save_values_or_ask(host, yes=yes)
 
     takeover = _Takeover(host, facts, volumes, name, is_encrypted=encryption != "off")
     with HostProgress([host.name]) as progress:
@@ -90,6 +104,39 @@ def take_over(name: str, encryption: str | None, dry_run: bool, yes: bool, survi
     saved_context.save_cluster_context(name, [host.destination.url])
     saved_context.use_context(name)
     print(f'\nThe cluster is ready, and "{name}" is the current context. Run `shoal up` for each project.')
+    if has_state:
+        warn_about_removed_primaries(host.daemon)
+
+
+def _warn_about_anonymous_volumes(host: RemoteHost) -> None:
+    if volumes := describe_anonymous_volumes(host):
+        details = "".join(f"\n  {escape_control_chars(volume)}" for volume in volumes)
+        echo(
+            f"WARNING: these anonymous volumes stay on the server, but their services get new ones:{details}", err=True
+        )
+
+
+def save_values_or_ask(host: RemoteHost, *, yes: bool) -> None:
+    """Save the secrets and the environment of the host's tasks. Raises SilentExit if that fails and the user declines to continue."""
+    try:
+        values = fetch_task_values(host)
+        if values.lines:
+            path = write_task_values(values.lines, datetime.now(UTC))
+            echo(f"Saved the secrets and environment of this server's tasks in {path}", err=True)
+    except CliError as error:
+        cause = escape_control_chars(error.message)
+        problem = (
+            f"The takeover deletes the secrets and environment of this server's tasks, and saving them failed: {cause}"
+        )
+        if yes or not is_interactive():
+            echo(f"WARNING: {problem}", err=True)
+        else:
+            confirm(False, problem, NOTHING_CHANGED)
+        return
+
+    if values.lost_secrets:
+        names = escape_control_chars(", ".join(values.lost_secrets))
+        echo(f"WARNING: this server no longer has these secrets, as after a reboot: {names}", err=True)
 
 
 def _find_context(host: RemoteHost, facts: HostFacts) -> PinnedContext | None:
