@@ -42,7 +42,7 @@ def warn_about_removed_primaries(client: DaemonClient) -> None:
         return
     for volume in volumes:
         if volume.get("HomeState") == "removed":
-            for loss in volume["Losses"][-1:]:
+            for loss in volume.get("Losses", [])[-1:]:
                 print(escape_control_chars(f"WARNING: {loss['Message']}: {loss['Next']}"), file=sys.stderr)
 
 

@@ -22,6 +22,7 @@ class Reason(StrEnum):
     AWAITS_NODE_REPORTS = "awaits_node_reports"  # about host paths, devices or images
     VOLUME_MOVING = "volume_moving"
     VOLUME_FAILOVER = "volume_failover"
+    VOLUME_CONFLICT = "volume_conflict"  # a user must restore the volume or choose its data
     OWNER_WAIT = "owner_wait"  # for the service whose namespace it shares
     PORT_WAIT = "port_wait"  # a route's port does not accept connections yet
     WRONG_PORT = "wrong_port"  # the same, while the application listens on another port or address

@@ -20,6 +20,7 @@ from cli.commands.container.ls import (
     raw_container_fields,
 )
 from cli.copy.paths import parse_copy_path
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
 from cli.flags.shared import filter_option, list_format_option, no_trunc_option, quiet_option
@@ -100,6 +101,17 @@ def ps(
         minor=MINOR_CONTAINER_COLUMNS,
         raw=raw_container_fields,
     )
+    if not (quiet or form or filters or names):
+        _warn_about_pending_tasks(session)
+
+
+def _warn_about_pending_tasks(session: CliSession) -> None:
+    """Explain what the tasks without a node wait for, because they have no container to list."""
+    filters = {"label": [f"{STACK_LABEL}={current_project_name(session)}"], "desired-state": ["ready", "running"]}
+    statuses = (task["Status"] for task in session.client.get("/tasks", filters=filters))
+    for reason in dict.fromkeys(status.get("Err") for status in statuses if status["State"] == "pending"):
+        if reason:
+            echo(f"WARNING: a task is pending: {escape_control_chars(reason)}", err=True)
 
 
 def list_project_containers(

@@ -99,6 +99,8 @@ def _format_next_steps(client: DaemonClient, failed: DeployFailed) -> Iterator[s
     cause = read_update_reason(first.service or {}) if _was_rolled_back(first) else first.health.cause
     if cause in VOLUME_WAITS:
         yield f"Next: wait for the volume; follow it with `shoal status {failed.stack}`."
+    elif cause == Reason.VOLUME_CONFLICT:
+        yield "Next: have an admin restore the volume or choose its data, as shown above. The tasks then start."
     elif cause == Reason.NODE_DOWN:
         yield f"Next: bring the node back (see `shoal node ls`), then {retry}."
     elif cause == Reason.NO_SUITABLE_NODE:

@@ -43,7 +43,9 @@ class NodeRemovalWarningsApi(Endpoints):
         drained = [require_object(view, Node, id) for id in request.query.getall("drain", [])]
         plan = DrainPlan(view, drained)
         images = http.query_bool(request, "images", default=True)
-        warnings = describe_data_lost_with_node(plan.view, node, images=images)
+        warnings = describe_data_lost_with_node(
+            plan.view, node, images=images, removed_with=[each.id for each in drained]
+        )
         warnings += dict.fromkeys(_describe_stranded_services(plan.view, node))
 
         unique_blobs = sum(1 for _ in find_unique_content(view, node))

@@ -37,6 +37,7 @@ from manager.state.volumes.sidecar_volumes import locate_member_volumes
 from manager.state.volumes.volumes import (
     assign_volume_primary,
     explain_volume_pinning,
+    find_volume_conflict,
     find_volume_wait,
     has_per_slot_volumes,
     nodes_with_volume,
@@ -239,6 +240,8 @@ def _classify_rejection(view: StoreView, task: Task, locality: VolumeLocalityFil
         return wait
     if any(node.status.is_cut_off for node in view.find(Node, "silent", "true")):
         return Reason.NODES_CUT_OFF
+    if any(find_volume_conflict(view, name) for name in (*locality.missing_volumes, *member_volumes)):
+        return Reason.VOLUME_CONFLICT
     node_ids = {id for name in locality.missing_volumes for id in locality.volume_nodes[name]}
     if affinity.required:
         node_ids.add(affinity.required.node_id)
@@ -322,7 +325,8 @@ def _node_changed(change: ObjectChange) -> bool:
 def _location_fields(placement: VolumePlacement) -> object:
     holders = {id: state.taken_at == EPOCH for id, state in placement.states.items() if state.epoch}
     flags = placement.chosen, placement.unverified, placement.closed, placement.released, placement.failover_wait
-    return placement.primary, placement.move_target, placement.epoch, placement.lineage, flags, holders
+    has_schedule = placement.spec.backup is not None  # such a volume does not start empty after its node's removal
+    return placement.primary, placement.move_target, placement.epoch, placement.lineage, flags, holders, has_schedule
 
 
 def _placement_changed(change: ObjectChange) -> bool:

@@ -27,7 +27,7 @@ from manager.scheduling.scheduler.failover_ties import describe_failover_tie
 from manager.scheduling.scheduler.replicas import failover_candidates, rank_failover_nodes
 from manager.scheduling.scheduler.volume_topology import find_sole_manager
 from manager.state.volumes.final_syncs import has_missed_final_sync
-from manager.state.volumes.volume_lineage import describe_placement_conflict, find_orphaned_replica
+from manager.state.volumes.volume_lineage import awaits_restore, describe_placement_conflict, find_orphaned_replica
 from manager.state.volumes.volumes import (
     describe_manual_failover,
     find_chosen_node,
@@ -204,7 +204,8 @@ def _describe_blocker(view: StoreView, unreachable: Sequence[VolumePlacement], s
     if slowest.failover_timeout >= FAILOVER_NEVER:
         return f"volume {slowest.spec.name} has `failover_after: never`{describe_manual_failover(view, slowest)}"
 
-    conflicts = (describe_placement_conflict(view, member) for member in unreachable)
+    recoverable = [member for member in unreachable if not awaits_restore(view, member)]
+    conflicts = (describe_placement_conflict(view, member) for member in recoverable)
     silent = [member for member in unreachable if _is_silent(view, member)]
     return next(filter(None, conflicts), "") or describe_failover_tie(view, silent)
 

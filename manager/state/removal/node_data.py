@@ -26,6 +26,7 @@ from manager.state.backups.backup_repositories import (
 from manager.state.lookup import node_name, summarize_names
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.volumes.reproducible import is_reproducible
+from manager.state.volumes.restore_waits import describe_restore_wait, needs_restore_if_lost
 from manager.state.volumes.slot_pins import all_pins, describe_pin_reasons, repin_command
 from manager.state.volumes.volume_lineage import find_replica_states
 from manager.state.volumes.volume_losses import record_volume_loss
@@ -33,13 +34,18 @@ from manager.state.volumes.volumes import find_volume_placement, has_replica
 from manager.store.base import Change, PutObject, StoreView
 
 
-def describe_data_lost_with_node(view: StoreView, node: Node, *, images: bool = True) -> list[str]:
+def describe_data_lost_with_node(
+    view: StoreView, node: Node, *, images: bool = True, removed_with: Collection[str] = ()
+) -> list[str]:
     """Return warnings for the volumes, host paths, backups and registry images whose latest data only this node has.
 
     Without `images`, it omits the data that is copied automatically: images, and backups that another node is receiving.
+    `removed_with` holds the IDs of other nodes that leave at the same time.
     """
+    leaving = {node.id, *removed_with}
     return [
-        *(_describe_primary(view, placement, node) for placement in primary_volumes(view, node)),
+        *(_describe_primary(view, placement, node, leaving) for placement in primary_volumes(view, node)),
+        *_describe_last_replicas(view, node, leaving),
         *_describe_unplaced_volumes(view, node),
         *_describe_bind_mounts(view, node),
         *_describe_pinned_data(view, node),
@@ -95,25 +101,43 @@ def _abandon_volume(
     return record_volume_loss(view, placement, cause)
 
 
-def _is_recreated(view: StoreView, placement: VolumePlacement, leaving: Collection[str] = ()) -> bool:
+def _is_recreated(view: StoreView, placement: VolumePlacement, leaving: Collection[str]) -> bool:
     keeps_replica = any(id not in leaving for id in find_replica_states(view, placement))
     return not keeps_replica and is_reproducible(view, placement.spec.name)
 
 
-def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node) -> str:
+def _describe_primary(view: StoreView, placement: VolumePlacement, node: Node, leaving: Collection[str]) -> str:
     name, host = placement.spec.name, node_name(node)
-    if _is_recreated(view, placement):
+    if _is_recreated(view, placement, leaving):
         return f"volume {name} is recreated from the project's files: it held no others when node {host} last reported"
-    if has_replica(view, placement):
+
+    will_wait = _will_await_restore(view, placement, leaving)
+    if will_wait:
+        wait = describe_restore_wait(view, placement, leaving)
+        text = f"volume {name} exists only on node {host}: after the removal, {wait}"
+    elif has_replica(view, placement):
         taken_at = max(state.taken_at for id, state in placement.states.items() if id != node.id and view.get(Node, id))
         text = f"volume {name} fails over to a replica taken at {taken_at:%Y-%m-%d %H:%M:%S} UTC: later writes exist only on node {host}"
     else:
         text = f"volume {name} exists only on node {host}: services lose its data"
     if node.status.state == "ready":
         return f"{text}. To keep it, run `shoal volume move {name} NODE` while the node is in the cluster"
-    if placement.spec.backup and not has_replica(view, placement):
+    if placement.spec.backup and not has_replica(view, placement) and not will_wait:
         return f"{text}. To restore its backup, run `shoal volume restore {name} --on NODE`"
     return text
+
+
+def _describe_last_replicas(view: StoreView, node: Node, leaving: Collection[str]) -> Iterator[str]:
+    """Describe the volumes that have yet to fail over to this node from a primary that was removed earlier."""
+    for placement in view.find(VolumePlacement, "node", node.id):
+        is_orphaned = view.get(Node, placement.primary) is None and node.id in find_replica_states(view, placement)
+        if is_orphaned and _will_await_restore(view, placement, leaving):
+            wait = describe_restore_wait(view, placement, leaving)
+            yield f"volume {placement.spec.name} exists only on node {node_name(node)}: after the removal, {wait}"
+
+
+def _will_await_restore(view: StoreView, placement: VolumePlacement, leaving: Collection[str]) -> bool:
+    return needs_restore_if_lost(view, placement) and all(id in leaving for id in find_replica_states(view, placement))
 
 
 def _describe_images(view: StoreView, node: Node) -> Iterator[str]:

@@ -79,6 +79,8 @@ def _suggest_task_remedy(service: Service, health: ServiceHealth) -> str:
         return "wait for the move: see `shoal volume ls`"
     if health.cause == Reason.VOLUME_FAILOVER:
         return "wait for the failover, or bring the node back"
+    if health.cause == Reason.VOLUME_CONFLICT:
+        return f"have an admin restore the volume or choose its data, as `shoal service ps --no-trunc {name}` shows"
     if health.cause in (Reason.NODE_DOWN, Reason.NODES_CUT_OFF):
         return "bring the node back: see `shoal node ls`"
     if health.cause == Reason.NO_SUITABLE_NODE:

@@ -2,7 +2,8 @@
 
 Nodes know more than the store if the cluster state was restored from a backup, or if the volume predates its placement. If their
 reports identify the current data, the placement follows them. If they do not, the volume has a conflict: its tasks wait, and it neither
-moves nor fails over, until the missing node reports or a user runs `shoal volume choose`.
+moves nor fails over, until the missing node reports or a user runs `shoal volume choose`. So does a volume with a backup schedule whose
+only copy was on a removed node.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, Node, VolumePlacement, VolumeState
 from common.model.volume_copy import DELETED, REPLICA, VOLUME, VolumeCopy, awaits_adoption, select_primary_copy
 from manager.state.lookup import node_name, summarize_names
+from manager.state.volumes.restore_waits import describe_restore_wait, needs_restore_if_lost
 from manager.state.volumes.volume_losses import record_volume_loss
 from manager.store.base import StoreView
 
@@ -119,6 +121,14 @@ def next_primary_epoch(view: StoreView, name: str, node_id: str, minimum: int) -
 # -- volumes with a primary
 
 
+def awaits_restore(view: StoreView, placement: VolumePlacement) -> bool:
+    """Return whether the volume's only copy was on a removed node, and a user must decide how it continues."""
+    if view.get(Node, placement.primary) is not None or not needs_restore_if_lost(view, placement):
+        return False
+    is_restored = any(copy.restored for _, copy in find_reported_copies(view, placement.spec.name))
+    return not (is_restored or find_replica_states(view, placement) or _find_newer_copies(view, placement))
+
+
 def describe_placement_conflict(view: StoreView, placement: VolumePlacement) -> str:
     """Explain why the primary cannot be trusted to have the volume's current data, or return ""."""
     name = placement.spec.name
@@ -126,6 +136,8 @@ def describe_placement_conflict(view: StoreView, placement: VolumePlacement) -> 
         nodes = _list_nodes(find_awaited_nodes(view, placement)) or "its nodes"
         problem = f"volume {name} may have changed since the cluster backup: waiting for {nodes} to connect"
         return _with_remedy(name, problem)
+    if awaits_restore(view, placement):
+        return f"volume {name} existed only on a removed node: {describe_restore_wait(view, placement)}"
     if placement.chosen or placement.released:
         return ""
     if newer := _find_newer_copies(view, placement):

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from common.model import EPOCH, Node, VolumeLoss, VolumePlacement, VolumeState
 from common.model.volume_placement import MAX_BACKUP_REPLICA_AGE, DivergedReplica
 from manager.state.lookup import node_name
+from manager.state.volumes.restore_waits import describe_restore_wait, needs_restore_if_lost
 from manager.store.base import StoreView
 
 MAX_LOSSES = 20  # per volume; the oldest are dropped
@@ -194,6 +195,8 @@ def suggest_loss_remedy(view: StoreView, placement: VolumePlacement, loss: Volum
         return f"check the application's latest data, then {accept}"
     if _awaits_failover(view, placement, loss):
         return "no restore is needed: `shoal volume ls --cluster` shows the state of the failover"
+    if view.get(Node, placement.primary) is None and needs_restore_if_lost(view, placement):
+        return describe_restore_wait(view, placement)
     if find_abandoned_data(view, placement, loss):
         return f"switch back to that data with `shoal volume revert {name}`, or {accept}"
     if (node := view.get(Node, loss.node_id)) and node.status.state != "ready":

@@ -11,7 +11,11 @@ from tests.released.corrections.host_firewall import (
 from tests.released.corrections.host_items import deploy_site_of_one_node
 from tests.released.corrections.loopback_logs import deploy_log_senders
 from tests.released.corrections.published_ports import connect_over_ipv6, restart_host_process
-from tests.released.corrections.removed_nodes import remove_node_with_image, remove_node_with_project_files
+from tests.released.corrections.removed_nodes import (
+    remove_database_node,
+    remove_node_with_image,
+    remove_node_with_project_files,
+)
 from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
@@ -46,6 +50,7 @@ class Correction(NamedTuple):
 CORRECTIONS = {
     "short-cut": Correction("Silent node", "stopped", "running", scenario=cut_off_site, workers=1),
     "cut-off-run": Correction("Runs without retries", "stopped", "running", scenario=cut_off_scheduled_run, workers=1),
+    "removed-node": Correction("Removed nodes", "empty", "waits", scenario=remove_database_node, workers=1),
     "read-only-dump": Correction("Read-only volumes", wrong="empty", right="rows"),
     "partial-config": Correction("Secrets in rollbacks", wrong="new", right="old"),
     "failed-test": Correction("Failed jobs of other files", wrong="problem", right="working"),

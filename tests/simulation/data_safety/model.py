@@ -1,7 +1,8 @@
 """Generates operator commands and failures for one database, and checks that it loses no data silently.
 
 The invariant: every acknowledged row is present, or the user deleted it, or a reported loss covers it. A loss that names the time of a
-replica covers only the rows that were written after that time.
+replica covers only the rows that were written after that time. If the volume has a backup schedule, the removal of its node
+covers nothing: the database must wait until the user restores it or chooses to start empty.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ class StackSettings(NamedTuple):
     service: str = "db"
     replicas: int = 1
     copies: int = 1
+    has_backup_schedule: bool = False
 
 
 class ReportedLoss(NamedTuple):
@@ -51,6 +53,7 @@ class ReportedLoss(NamedTuple):
 
     id: str
     kept_until: float
+    is_node_removal: bool = False
 
 
 class DatabaseCluster(Protocol):
@@ -133,7 +136,9 @@ class DataSafetyModel:
         self.history: list[str] = []
         self.checked_rows = 0
         self._cluster, self._random, self._log = cluster, Random(seed), log
-        self._settings = settings or StackSettings(copies=self._random.choice((0, 1, 1, 2)))
+        self._settings = settings or StackSettings(
+            copies=self._random.choice((0, 1, 1, 2)), has_backup_schedule=seed % 3 == 1
+        )
         self._is_deployed = self._was_deployed_at_backup = False
         self._was_wiped_since_backup = False
         self._last_row = 0
@@ -272,7 +277,9 @@ class DataSafetyModel:
         losses = self._cluster.list_losses()
         for loss in {*losses} - self._seen_losses:
             self._seen_losses.add(loss)
-            self._excused |= {row for row, since in self._required.items() if since >= loss.kept_until}
+            must_wait = self._settings.has_backup_schedule and loss.is_node_removal and not loss.kept_until
+            if not must_wait:
+                self._excused |= {row for row, since in self._required.items() if since >= loss.kept_until}
             self._record(f"  reported: {loss.id}")
         if losses and self._random.random() < 0.2:
             self._cluster.acknowledge_losses()

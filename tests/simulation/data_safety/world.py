@@ -242,7 +242,11 @@ class SimulatedDatabaseCluster:
 
     def list_losses(self) -> Sequence[ReportedLoss]:
         return [
-            ReportedLoss(f"{loss.cause} at {loss.at:%X.%f}", loss.replica_taken_at.timestamp())
+            ReportedLoss(
+                f"{loss.cause} at {loss.at:%X.%f}",
+                max(loss.replica_taken_at.timestamp(), 0),
+                is_node_removal=loss.cause.endswith("was removed"),
+            )
             for loss in (self.placement.losses if self.placement else ())
         ]
 
@@ -263,9 +267,10 @@ class SimulatedDatabaseCluster:
             "restart_policy": {"condition": "any"},
         }
         service = {"image": "db", "volumes": ["data:/data"], "deploy": deploy}
-        volume = (
-            {"x-shoal": {"copies": settings.copies, "failover_after": f"{FAILOVER_AFTER}s"}} if settings.copies else {}
-        )
+        options = {"copies": settings.copies, "failover_after": f"{FAILOVER_AFTER}s"} if settings.copies else {}
+        if settings.has_backup_schedule:
+            options["backup"] = {"to": "offsite", "every": "6h"}
+        volume = {"x-shoal": options} if options else {}
         return self._deploy(
             lambda: Deployment(project={"services": {settings.service: service}, "volumes": {"data": volume}})
         )

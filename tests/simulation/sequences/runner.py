@@ -22,6 +22,7 @@ from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.preview_steps import PreviewSteps
 from tests.simulation.sequences.project import STACKS
 from tests.simulation.sequences.reference_steps import ReferenceSteps
+from tests.simulation.sequences.removal_steps import RemovalSteps
 from tests.simulation.sequences.rotation_steps import RotationSteps
 from tests.simulation.sequences.sidecar_steps import SIDECAR_STACK, SidecarSteps
 from tests.simulation.sequences.target import Outage, Target, Violation
@@ -40,6 +41,7 @@ STEP_GROUPS = (
     ImportSteps,
     OverlapSteps,
     ReferenceSteps,
+    RemovalSteps,
     RotationSteps,
     UploadSteps,
     WatchSteps,
