@@ -4,12 +4,14 @@ import { pageUrl } from "../router";
 import { useFetch } from "../ui/data-hooks";
 import { EmptyState } from "../ui/empty-state";
 import { Loading } from "../ui/loading";
+import { Notice } from "../ui/notice";
 import { matchesSearch, searchText } from "../ui/search-field";
 import { type Column, Table } from "../ui/table";
 import { AbsoluteTime, RelativeTime } from "../ui/time";
 import { isNarrow } from "../ui/viewport";
 import { type Volume, toUnixSeconds } from "../volumes/cluster";
 import "./backups.css";
+import { describeMissedPaths } from "./missed-paths";
 import { BACKUPS_PATH, type Snapshot, type Target, fetchSnapshots } from "./requests";
 import { RestoreDialog } from "./restore";
 
@@ -83,6 +85,11 @@ function SnapshotTable({ target, volumes, only, includes = () => true, onRestore
   };
   return (
     <>
+      {describeMissedPaths(included).map((warning) => (
+        <Notice key={warning} tone="warn">
+          {warning}
+        </Notice>
+      ))}
       <Table
         rowHeight={isNarrow.value ? 60 : 40}
         label="Backups"
