@@ -125,7 +125,8 @@ def test_takeover_saves_the_values_of_a_fenced_database(servers: Servers) -> Non
         assert "c0rrect" not in output
         anonymous_volume = re.search(r"/cache of service shop_db: (\w+)", output)[1]
 
-        reader.run_block("env import")
+        saved_file = re.search(r"tasks in (\S+)", output)[1]
+        reader.run_block("env import", {"~/.shoal/take-over/20270104-214934-1.txt": saved_file})
         laptop.shoal("up", "--wait")
         values = laptop.shoal("compose", "exec", "-T", "db", "sh", "-c", "echo $POSTGRES_PASSWORD; cat /run/secrets/*")
         assert values.splitlines()[-2:] == ["c0rrect $horse", "hunter2"]
