@@ -28,7 +28,8 @@ LONG_LABS := $(patsubst %,tests/integration/test_%.py, \
     compose_push data_path database database_replication demo development_keys development_up disk_space encryption etcd_cluster \
     etcd_faults failover_offline followed_builds killed_client lab lab_scenario lost_tasks manual manual_cluster \
     notify_outage opening_examples preview_absent_node preview_builds preview_isolation preview_web project_paths rebalance reboot \
-    remote_containers returning_nodes shared_cache ssh two_server_fencing up_cluster up_transfer upgrade vpn_sidecar web_cluster) \
+    remote_containers returning_nodes shared_cache ssh two_server_fencing untrusted_manager up_cluster up_transfer \
+    upgrade vpn_sidecar web_cluster) \
     tests/comparison/test_comparison.py tests/soak/chaos tests/soak/kills
 # The tests in tests/released that CI leaves to `make test-released`. The gate also runs the older releases' scripts.
 LONG_RELEASED := $(patsubst %,tests/released/test_%.py,0_3_0 0_4_0 0_5_0 0_6_0 build_upgrade unchanged_images)

@@ -66,7 +66,9 @@ class DaemonConnection:
         return self._explain_rejection(message)
 
     def _explain_rejection(self, message: str) -> ConnectError:
-        """Return the error for a closed connection, which is how a TLS port responds to a plaintext request."""
+        """Return the error for a closed connection, which is how a TLS port rejects plaintext or a client certificate."""
+        if not self._has_received and self._endpoint.tls and self._endpoint.tls.cert:
+            return ConnectError(f"{message}. {_suggest_after_rotation(self._endpoint.tls)}")
         if self._has_received or not self._endpoint.host or self._endpoint.tls:
             return ConnectError(message)
         return _error_with_hint(self._endpoint, f"{message}. Its port may require SHOAL_TOKEN or --tlsverify")
@@ -194,7 +196,17 @@ def _suggest_tls_fix(tls: TlsConfig, error: OSError) -> str:
             "No CA certificate was found: save the output of `shoal swarm ca` as ca.pem in the directory "
             "SHOAL_CERT_PATH, or pass it with --tlscacert"
         )
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"Check --tlscacert, --tlscert and --tlskey. {_suggest_after_rotation(tls)}"
     return "Check --tlscacert, --tlscert and --tlskey"
+
+
+def _suggest_after_rotation(tls: TlsConfig) -> str:
+    if tls.cert:
+        step = "import a new context, which `shoal user renew USER` writes on a manager or over SSH"
+    else:
+        step = f"replace {tls.ca} with the output of `shoal swarm ca` on a manager"
+    return f"If the cluster's root CA was rotated, {step}"
 
 
 def tls_context(tls: TlsConfig) -> ssl.SSLContext:

@@ -90,12 +90,15 @@ def update(description: str | None, endpoint: EndpointFields | None, name: str) 
 @name_argument("CONTEXT")
 @click.argument("source", metavar="FILE|-")
 def import_(name: str, source: str) -> None:
-    """Accepts files written by `shoal user create` and `docker context export`."""
+    """Accepts files written by `shoal user create` and `docker context export`.
+
+    A file from `shoal user renew` replaces that user's existing context.
+    """
     contexts.check_context_name(name)
-    if name in contexts.list_contexts():
-        raise CliError(f'context "{name}" already exists: remove it first, or choose another name')
     with open_input(source, "a context") as file:
         docker, files = unpack_cli_context(file.read(_MAX_IMPORT_SIZE))
+    if name in contexts.list_contexts() and not _renews_context(contexts.load_context(name), files):
+        raise CliError(f'context "{name}" already exists: remove it first, or choose another name')
     parse_daemon_address(docker["Host"])
     endpoint = {"Host": docker["Host"], "SkipTLSVerify": bool(docker.get("SkipTLSVerify"))}
     if files:
@@ -104,6 +107,21 @@ def import_(name: str, source: str) -> None:
         {"Name": name, "Metadata": {"Description": docker["Description"]}, "Endpoints": {"docker": endpoint}}
     )
     print(f'{name}\nSuccessfully imported context "{name}"')
+
+
+def _renews_context(context: dict[str, Any], files: dict[str, bytes]) -> bool:
+    """Return whether `files` has a later certificate of the context's cluster user. A subject has the IDs of user and cluster."""
+    from common.errors import InvalidArgument
+    from common.identity.certificate import Certificate
+
+    try:
+        with open(context["Endpoints"]["docker"]["TLS"]["cert"]) as file:
+            old = Certificate.from_pem(file.read())
+        new = Certificate.from_pem(files["cert"].decode())
+    except (KeyError, OSError, ValueError, InvalidArgument):
+        return False
+    is_same_user = b"shoal-user" in old.subject and new.subject == old.subject
+    return is_same_user and new != old and new.not_before >= old.not_before
 
 
 def _addresses(endpoint: EndpointFields | None) -> list[str]:

@@ -5,15 +5,17 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from cli.api.client import DaemonClient
-from cli.api.errors import CliError
+from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path, percent_encode
 from cli.context_archive import pack_cli_context
-from cli.escape import escape_control_chars
+from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.field import option_group
 from cli.flags.shared import format_option, list_format_option, quiet_option
@@ -23,6 +25,7 @@ from cli.session import CliSession
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.objects import for_each_name, print_objects
 from cli.show.units import format_timestamp_age
+from cli.show.user_notes import describe_remaining_credentials, list_user_notes
 from cli.stack.confirm.announce import announce_remote_target
 
 if TYPE_CHECKING:
@@ -87,9 +90,27 @@ def create(
 @name_argument("NAME")
 @click.pass_obj
 def renew(session: CliSession, /, name: str, **credential: Any) -> None:
-    """Issues a new certificate, or a new token with --token. The previous one is revoked."""
+    """Issues a new certificate, or a new token with --token. The previous one is revoked, and other credentials stay valid."""
     announce_remote_target(session, "User", name)
-    _issue_credential(session.client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
+    client = session.client
+    before = _list_valid_credentials(client, name)  # the renewal may revoke the caller's own credential
+    _issue_credential(client, object_path(_USERS_PATH, name, "renew"), {}, name, **credential)
+
+    kind = "token" if credential["token"] else "certificate"
+    if kind == "certificate" and credential["output"] != "-":
+        echo(f"To replace the context in Docker's client, first run `docker context rm -f {name}`.", err=True)
+    if remaining := describe_remaining_credentials(name, before, kind):
+        echo(remaining, err=True)
+
+
+def _list_valid_credentials(client: DaemonClient, name: str) -> list[CredentialJson]:
+    """Omit a certificate of a former root CA. Return nothing if the daemon rejects the request, which the renewal then reports."""
+    with suppress(ApiError):
+        user: UserJson = client.get(object_path(_USERS_PATH, name))
+        credentials: list[CredentialJson] = client.get(object_path(_USERS_PATH, name, "tokens"))
+        is_invalid = user.get("CertificateState") == "invalid"
+        return [each for each in credentials if not (is_invalid and each["Kind"] == "certificate")]
+    return []
 
 
 def _issue_credential(
@@ -252,6 +273,10 @@ COLUMNS: ColumnsOf[UserJson] = {
 }
 
 
+def _describe_certificate(user: UserJson) -> str:
+    return "invalid" if user.get("CertificateState") == "invalid" else user.get("CertificateUntil", "")[:10]
+
+
 @click.command(cls=ShoalCommand)
 @list_format_option
 @quiet_option
@@ -259,14 +284,20 @@ COLUMNS: ColumnsOf[UserJson] = {
 def ls(session: CliSession, form: str, quiet: bool) -> None:
     visible = ["Name", "Role", "Stacks", "Certificate", "Token"]
     users: list[UserJson] = session.client.get(f"/{_USERS_PATH}")
+    columns = dict(COLUMNS)
+    if sys.stdout.isatty() and not form:  # a script expects a date
+        columns["Certificate"] = (COLUMNS["Certificate"][0], _describe_certificate)
     print_list(
         users,
-        COLUMNS,
+        columns,
         visible,
         form=form,
         quiet="Name" if quiet else "",
         raw=raw_fields(CreatedAt="CreatedAt", Certificate="CertificateUntil", Token="TokenUntil"),
     )
+    for user in [] if quiet else users:
+        for note in list_user_notes(user):
+            echo(note, err=True)
 
 
 @click.command(cls=ShoalCommand, usage="NAME [NAME...]")
@@ -283,4 +314,11 @@ def inspect(session: CliSession, form: str, names: tuple[str, ...]) -> None:
 def rm(session: CliSession, names: tuple[str, ...]) -> None:
     """Takes effect on all managers within a second and closes the users' open connections."""
     announce_remote_target(session, "User", *names)
-    for_each_name(names, lambda user: session.client.delete(object_path(_USERS_PATH, user)))
+    for_each_name(names, partial(_remove_user, session.client))
+
+
+def _remove_user(client: DaemonClient, name: str) -> None:
+    user: UserJson = client.get(object_path(_USERS_PATH, name), dependents=1)
+    client.delete(object_path(_USERS_PATH, name))
+    for warning in user.get("RemovalWarnings", ()):
+        echo(f"WARNING: {warning}", err=True)

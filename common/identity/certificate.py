@@ -18,6 +18,8 @@ import msgspec
 from common.errors import InvalidArgument
 
 BACKDATE_SECONDS = 3600.0  # notBefore precedes the time of issue, to allow for clock skew
+ROOT_LIFETIME_SECONDS = 20 * 365 * 86400.0
+ROOT_NAME_PREFIX = "shoal-ca-"  # of the roots that Shoal generates
 ROOT_BACKDATE_SECONDS = 3650 * 86400.0  # a root is not renewed, so it must survive the correction of a wrong clock
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
 _VERSION_TAG, _UTC_TIME, _BMP_STRING = 0xA0, 0x17, 0x1E

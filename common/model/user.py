@@ -55,6 +55,9 @@ class User(Object, frozen=True, kw_only=True):
 
     `token` and `certificate` come from `shoal user create` and `renew`, and each new one revokes its predecessor. `tokens` holds
     all others. An OIDC user is identified by `issuer` and `subject` and has no long-lived credentials.
+
+    `certificate_roots` has the digest of the root that signed each certificate, by credential ID. It is not a field of the
+    credential, because a manager before 0.8.0 would carry that over to a renewed one (manager/auth/ca/user_certificates.py).
     """
 
     spec: UserSpec
@@ -63,3 +66,4 @@ class User(Object, frozen=True, kw_only=True):
     tokens: list[Token] = []
     issuer: str = ""
     subject: str = ""
+    certificate_roots: dict[str, str] = {}

@@ -12,6 +12,11 @@ from common.model.stack import RevisionSource
 REPOSITORY_PATH = "/shoal/v1/repository"
 REPOSITORY_DEPLOY_PATH = "/shoal/v1/repository/deploy"
 
+CHANGED_HOST_KEY_ADVICE = (
+    "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again "
+    "with all its flags, including any --user, without which commits have the admin role"
+)
+
 
 class PollRepositoryRequest(Spec, frozen=True, kw_only=True):
     """Requests the latest commit. `key` is the repository's token or SSH key, and `known_hosts` holds its SSH host keys.

@@ -4,6 +4,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from common.responses import Timestamp
 
+CertificateState = Literal["valid", "invalid", "unknown"]  # "invalid" after a rotation of the root CA
 ListenerState = Literal["disabled", "starting", "listening", "failed", "unknown"]
 
 
@@ -26,6 +27,9 @@ class UserJson(TypedDict):
     Subject: NotRequired[str]
     TokenUntil: NotRequired[Timestamp]
     CertificateUntil: NotRequired[Timestamp]
+    CertificateState: NotRequired[CertificateState]
+    NamedTokens: NotRequired[list[str]]  # the names of those that have not expired
+    RemovalWarnings: NotRequired[list[str]]  # only with the query `dependents=1`
 
 
 class CredentialJson(TypedDict):

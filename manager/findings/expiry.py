@@ -14,6 +14,7 @@ from common.identity.certificate import first_to_expire
 from common.model import Cluster, Credential, Secret, Service, Token, User
 from common.model.user import CERTIFICATE, TOKEN
 from common.protocol.checkup import WARNING, DoctorFinding, certificate_expiry_findings, expiry_findings
+from manager.auth.ca.user_certificates import certificate_state
 from manager.findings.finding import Finding, Kind
 from manager.state.access.user_credentials import iter_credentials
 from manager.store.base import StoreView
@@ -63,6 +64,20 @@ def _check_credential(view: StoreView, user: User, kind: str, credential: Creden
         subject, issued_at.timestamp(), expires_at.timestamp(), view.now.timestamp(), remedy
     ):
         yield Finding(Kind.EXPIRY, WARNING, subject, finding.text, remedy)  # the cluster itself is not broken
+
+
+def find_invalid_user_certificates(view: StoreView) -> Iterator[Finding]:
+    for cluster in view.all(Cluster):
+        for user in view.all(User):
+            certificate = user.certificate
+            if certificate is None or certificate.expires_at <= view.now:
+                continue
+            if certificate_state(cluster, user, certificate) == "invalid":
+                name = user.spec.name
+                text = f"the certificate of user {name} is invalid, because the root CA was rotated"
+                revoke = f"`shoal user tokens {name} --revoke {certificate.id}`"
+                remedy = f"run `shoal user renew {name}`, or {revoke} if it is no longer needed"
+                yield Finding(Kind.USER_CERTIFICATE, WARNING, name, text, remedy)
 
 
 def client_ca_findings(view: StoreView, service: Service, unseal: UnsealSecret) -> Iterator[Finding]:

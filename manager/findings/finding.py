@@ -107,6 +107,7 @@ class Kind(Enum):
     MANAGER_COUNT = KindSpec(SubjectType.CLUSTER, "", "quorum", category=Category.ADVICE)
     VERSIONS = KindSpec(SubjectType.CLUSTER, "", "versions", category=Category.ADVICE)
     REGISTRY = KindSpec(SubjectType.CLUSTER, "", "registry", category=Category.ADVICE)
+    USER_CERTIFICATE = KindSpec(SubjectType.CLUSTER, "", "certificates", category=Category.ADVICE)
     REHEARSAL = KindSpec(SubjectType.CLUSTER, "", "backups", category=Category.ADVICE)
     DATA_PATH = KindSpec(SubjectType.CLUSTER, "", "data path", category=Category.ADVICE)
     ADDRESS_SHORTAGE = KindSpec(SubjectType.CLUSTER, "", "addresses", category=Category.ADVICE)

@@ -7,10 +7,12 @@ from collections.abc import Iterator
 from common.model import Revision, Service, Stack
 from common.model.stack import FAILED, ROLLED_BACK
 from common.protocol.checkup import WARNING
+from common.protocol.gitops_api import CHANGED_HOST_KEY_ADVICE
 from common.text.commits import format_commit
 from manager.findings.finding import Finding, Kind
 from manager.findings.overdue import describe_last_git_poll
 from manager.stacks.gitops.builds import find_blocked_commit, find_failing_build
+from manager.stacks.gitops.follow_user import has_lost_user
 from manager.stacks.history.deploy_history import find_latest_deploy
 from manager.state.access.commit_inputs import find_restricting_user
 from manager.state.stacks.progress import describe_revision
@@ -28,8 +30,9 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
     """Report why a followed repository is not deployed. Each commit has its own alert, so each is notified once."""
     name = stack.spec.name
     if stack.sync_error:
-        text = f"stack {name} cannot poll its repository: {stack.sync_error}{describe_last_git_poll(view, stack.id)}"
-        remedy = f"once it is accessible, run `shoal stack sync {name}`"
+        cause = stack.sync_error.replace(f": {CHANGED_HOST_KEY_ADVICE}", "")
+        text = f"stack {name} cannot poll its repository: {cause}{describe_last_git_poll(view, stack.id)}"
+        remedy = _describe_poll_remedy(stack)
         yield Finding(Kind.DEPLOY, WARNING, name, text, remedy, name, f"{STACK_ALERT_PREFIX}{name}")
 
     if build := find_failing_build(stack):
@@ -39,8 +42,19 @@ def _sync_findings(view: StoreView, stack: Stack) -> Iterator[Finding]:
         yield Finding(Kind.DEPLOY, WARNING, name, text, _describe_sync_remedy(view, stack), name, alert_subject)
 
 
+def _describe_poll_remedy(stack: Stack) -> str:
+    name = stack.spec.name
+    if CHANGED_HOST_KEY_ADVICE not in stack.sync_error:
+        return f"once it is accessible, run `shoal stack sync {name}`"
+
+    user = f"--user {stack.follow.user} and " if stack.follow and stack.follow.user else ""
+    return f"if this is expected, run `shoal stack follow --stop {name}`, and follow it again with {user}all its flags"
+
+
 def _describe_sync_remedy(view: StoreView, stack: Stack) -> str:
     name = stack.spec.name
+    if has_lost_user(view, stack):
+        return f"switch to another user with `shoal stack follow --user`: `shoal stack sync {name}` prints the commands"
     if find_blocked_commit(stack):
         return f"correct the cause, or let the commit through with `shoal stack sync --yes {name}`"
 

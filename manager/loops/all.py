@@ -61,7 +61,7 @@ def create_control_loops(
     contact_age: Callable[[str], float] = lambda node_id: 0.0,
     has_reconnected: Callable[[str], bool] = lambda node_id: False,
 ) -> list[ControlLoop]:
-    """Return one instance of each loop, in pipeline order. Key rotation is included only if there is a `vault`."""
+    """Return one instance of each loop, in pipeline order. The rotations of keys are included only if there is a `vault`."""
     usage = NodeLoadCache()
     return [
         ClockRepairLoop(),
@@ -94,7 +94,7 @@ def create_control_loops(
         StackGarbageCollector(),
         PreviewRemovalLoop(),
         DeploymentLoop(),
-        RootCARotationLoop(),
+        *([RootCARotationLoop(vault)] if vault else []),
         NodeRoleChangeLoop(),
         UpgradeLeaseLoop(),
         ManifestGarbageCollector(image_retention),

@@ -166,3 +166,11 @@ def test_older_manager_is_asked_to_upgrade(page: Page) -> None:
         expect(button(page, "Enable remote access")).to_be_hidden()
     finally:
         page.unroute_all()
+
+
+def test_certificate_of_a_former_root_is_shown_as_invalid(page: Page, shoald: Daemon, tmp_path: Path) -> None:
+    context = ("--host", "tcp://localhost:2376", "-o", str(tmp_path / "context"))
+    assert shoald.shoal("user", "create", "anna", "--role", "view", *context).returncode == 0
+    assert shoald.shoal("swarm", "ca", "--rotate").returncode == 0
+    page.reload()
+    expect(page.get_by_role("table", name="Users")).to_contain_text("The certificate is invalid")

@@ -85,7 +85,7 @@ class Manager:
 
     async def step(self, loop: ControlLoop | None = None) -> None:
         """Run one pass of `loop`, or of the root rotation loop by default."""
-        loop, view = loop or RootCARotationLoop(), self.store.view()
+        loop, view = loop or RootCARotationLoop(self.context.vault), self.store.view()
         for key in loop.start(view):
             await self.store.commit(loop.reconcile(view, key))  # type: ignore[arg-type]
 

@@ -105,7 +105,7 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
             identity=test_manager.identity,
             client_context=lambda: None,
         )
-        membership.wait_for_change = asyncio.Event().wait
+        membership.wait_for_trust_change = asyncio.Event().wait
         tickets, sign_in = AuthTicketsApi(NoRemoteManagers(test_manager.store)), OidcApi(test_manager.context, settings)
         app = manager_server.create_local_app(
             [*manager_routes(test_manager.context), *tickets.routes(), *sign_in.routes()], test_manager.store

@@ -154,7 +154,7 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
         hosts=[f"tcp://{host}"], tls_ca=str(authority.file), tls_cert=str(certificate), tls_key=str(key)
     )
     standalone: Any = SimpleNamespace(
-        is_standalone=True, identity=standalone_identity(), wait_for_change=asyncio.Event().wait
+        is_standalone=True, identity=standalone_identity(), wait_for_trust_change=asyncio.Event().wait
     )
     tls = ApiTls(settings, standalone, MagicMock())
     check = ApiAuthenticator(MagicMock(), tls).authenticate

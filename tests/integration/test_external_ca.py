@@ -20,6 +20,7 @@ from manager.auth.ca.authority import issue_certificate
 from manager.auth.ca.certificates import allows_server_auth
 from manager.auth.ca.external import sign_with_external_ca
 from manager.auth.ca.rotation import apply_cluster_spec, finish_root_rotation
+from manager.auth.ca.tokens import build_join_tokens
 from tests.harness.cfssl import FakeCfssl, cfssl
 from tests.harness.manager import manager
 from tests.harness.ports import free_port
@@ -111,7 +112,10 @@ async def test_root_rotates_to_external_ca_and_back(server: FakeCfssl) -> None:
         assert reverted.root_rotation is not None
         assert reverted.root_rotation.root.sealed_key
         assert not reverted.root_rotation.root.cross_signed  # the cluster does not have the current root's key
-        assert finish_root_rotation(reverted).spec.ca_config.external_cas == []
+        assert finish_root_rotation(reverted, node.context.vault).spec.ca_config.external_cas == []
+
+        tokens = build_join_tokens(finish_root_rotation(issuing, node.context.vault), node.context.vault)
+        assert tokens.manager.rpartition("-")[2] not in node.tokens.manager
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,7 @@ class UserAuthenticator:
             raise self._stale_cache_error(digest) from None
         user, credential = self._credentials.get(digest) or (None, None)
         if user is None or credential is None or credential.expires_at <= time.time():
-            raise Unauthorized(f"the {kind} is invalid or has expired: an admin can renew it with `shoal user renew`")
+            raise Unauthorized(f"the {kind} is invalid or has expired: {_describe_replacement(kind)}")
         self._record_use(user, credential)
         return AuthenticatedUser(user, digest)
 
@@ -292,6 +292,12 @@ class UserAuthenticator:
         for auth, request in self._connections.values():
             if request.transport is not None and not self._is_still_valid(auth):
                 request.transport.abort()
+
+
+def _describe_replacement(kind: str) -> str:
+    if kind == "certificate":
+        return "an admin can issue a new context with `shoal user renew USER`. With single sign-on, run `shoal login`"
+    return "an admin can issue a new one with `shoal user renew USER --token` or `shoal user tokens USER --add NAME`"
 
 
 def _permissions(user: UserRecord) -> tuple[str, tuple[str, ...], tuple[str, ...]]:

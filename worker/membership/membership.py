@@ -62,6 +62,7 @@ class NodeMembership:
         self._process = process
         self._stand_in = StandInCertificateFile(settings.state)
         self._tls = _build_tls(self._stand_in.effective_identity(identity))
+        self._trust_changed = asyncio.Event()
         self._membership_reset = asyncio.Event()  # replaced when the node changes cluster or is unlocked
         # replaced on each identity change that requires restarting the servers
         self._identity_switched = asyncio.Event()
@@ -180,6 +181,10 @@ class NodeMembership:
         """Wait until the node gets another ID or cluster, or is unlocked. Changes count from the time of the call."""
         return self._membership_reset.wait()
 
+    def wait_for_trust_change(self) -> Coroutine[Any, Any, object]:
+        """Wait like `wait_for_change`, or until the node trusts other root certificates."""
+        return self._trust_changed.wait()
+
     def wait_for_identity_switch(self) -> Coroutine[Any, Any, object]:
         """Wait until the node's address, role or cluster changes. Changes count from the time of the call."""
         return self._identity_switched.wait()
@@ -261,7 +266,13 @@ class NodeMembership:
             await asyncio.to_thread(remove_store_certificates, self._settings.root)
         await asyncio.to_thread(self._file.save, identity)
 
+    def _signal_trust_change(self) -> None:
+        self._trust_changed.set()
+        self._trust_changed = asyncio.Event()
+
     def _set_identity(self, identity: NodeIdentity) -> None:
+        if identity.roots != self._identity.roots:
+            self._signal_trust_change()
         self._identity = identity
         set_log_node(identity.node_id)
         self._tls = _build_tls(self._stand_in.effective_identity(identity))
@@ -271,6 +282,7 @@ class NodeMembership:
     def _reset_session_state(self) -> None:
         self._pending_update, self._session_refusal = None, ""
         self._session_accepted = asyncio.Event()
+        self._signal_trust_change()
         self._membership_reset.set()
         self._membership_reset = asyncio.Event()
         self._reconcile_needed.set()
@@ -390,6 +402,8 @@ class NodeMembership:
     async def _update_in_place(self, identity: NodeIdentity) -> None:
         """Save and apply an identity change that requires no restart."""
         await asyncio.to_thread(self._file.save, identity)
+        if identity.roots != self._identity.roots:
+            self._signal_trust_change()
         self._identity = identity
         if self._tls is not None:
             self._tls.reload(self._stand_in.effective_identity(identity))

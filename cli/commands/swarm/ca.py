@@ -13,6 +13,7 @@ import click
 from cli.api.errors import CliError
 from cli.commands.swarm.current import update_swarm
 from cli.commands.swarm.member import parse_external_ca, root_ca_options
+from cli.commands.swarm.rotation_access import confirm_cut_off, explaining_cut_off, trusting_roots
 from cli.flags.command import ShoalCommand
 from cli.flags.field import build_request_body, request_field_list_option, request_field_option
 from cli.flags.shared import no_progress_option
@@ -58,11 +59,23 @@ def ca(session: CliSession, /, detach: bool, quiet: bool, rotate: bool, **_: obj
     config = changes.setdefault("CAConfig", {})
     if "SigningCAKey" in config and "SigningCACert" not in config:
         raise click.UsageError("--ca-key requires --ca-cert")
+    cut_off_caller = confirm_cut_off(session) if _is_new_root(session, config) else ""
+
     config["ForceRotate"] = _next_rotation_counter(session)
-    update_swarm(session, changes)
-    if not detach:
+    query = {"returnTrustRoot": True} if session.endpoint.tls else {}
+    response = update_swarm(session, changes, **query) or {}  # empty before 0.8.0
+    if detach:
+        return
+    with trusting_roots(session, response.get("TrustRoot", "")), explaining_cut_off(cut_off_caller):
         _wait_for_rotation(session, quiet)
         print(_fetch_trust_root(session), end="")
+
+
+def _is_new_root(session: CliSession, config: Json) -> bool:
+    """Return False for a root that the cluster already trusts, as when a rotation is canceled."""
+    supplied = "".join(config.get("SigningCACert", "").split())
+    trusted = session.client.get("/swarm").get("TLSInfo", {}).get("TrustRoot", "")
+    return not supplied or supplied not in "".join(trusted.split())
 
 
 def _fetch_trust_root(session: CliSession) -> str:

@@ -26,10 +26,10 @@ def print_unlock_key(key: str) -> None:
     print("Keep it in a safe place: without it, a restarted manager cannot be unlocked.")
 
 
-def update_swarm(session: CliSession, changes: dict[str, Any], **query: Any) -> None:
+def update_swarm(session: CliSession, changes: dict[str, Any], **query: Any) -> Any:
     """Merge changes into the swarm's spec. The request fails if the spec was modified concurrently."""
     swarm = session.client.get("/swarm")
     spec = swarm["Spec"]
     for section, values in changes.items():
         spec[section] = {**(spec.get(section) or {}), **values}
-    session.client.post("/swarm/update", spec, version=swarm["Version"]["Index"], **query)
+    return session.client.post("/swarm/update", spec, version=swarm["Version"]["Index"], **query)

@@ -9,6 +9,15 @@ function describeGrants({ Spec }: User): string {
   return `Stacks: ${Spec.Stacks.join(", ")}. Domains: ${Spec.Web.join(", ") || "none"}.`;
 }
 
+function describeCertificate({ Spec, CertificateState }: User): string {
+  if (CertificateState !== "invalid") return "";
+  return `The certificate is invalid, because the root CA was rotated. To replace it, run: shoal user renew ${Spec.Name}`;
+}
+
+function describeUser(user: User): string {
+  return [describeGrants(user), describeCertificate(user)].filter(Boolean).join(" ");
+}
+
 function formatGrants({ Spec }: User, names: string[]): string {
   if (Spec.Role === "admin") return "all";
   return names.join(", ") || "–";
@@ -41,7 +50,7 @@ export function UserList({ users, onConnect, onRemove }: Props) {
   );
   const columns: Column<User>[] = [
     { title: "Name", sortKey: ({ Spec }) => Spec.Name, cell: ({ Spec }) => Spec.Name },
-    { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, reason: describeGrants },
+    { title: "Role", sortKey: ({ Spec }) => Spec.Role, cell: ({ Spec }) => Spec.Role, reason: describeUser },
     { title: "Stacks", cell: (user) => formatGrants(user, user.Spec.Stacks), minViewport: "half" },
     { title: "Domains", cell: (user) => formatGrants(user, user.Spec.Web), minViewport: "half" },
     { title: "Token expires", cell: ({ TokenUntil }) => TokenUntil?.slice(0, 10) ?? "–", minViewport: "wide" },

@@ -16,6 +16,7 @@ export interface User {
   Spec: UserSpec;
   Issuer?: string; // set for a user of single sign-on
   TokenUntil?: string;
+  CertificateState?: "valid" | "invalid" | "unknown";
 }
 
 export interface IssuedToken {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime, timedelta
 
 import structlog
@@ -18,12 +18,13 @@ from common.errors import Conflict, Forbidden, ShoalError, Unauthorized, Unavail
 from common.identity.certificate import parse_pem_bundle
 from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
-from common.model import Token, User, UserSpec
+from common.model import Cluster, Token, User, UserSpec
 from common.model.user import DASHBOARD, LOGIN
 from common.protocol import users_api
 from common.settings import DaemonSettings
 from manager.api.access.users import require_cluster_with_ca
 from manager.auth.ca.authority import issue_certificate
+from manager.auth.ca.user_certificates import record_issuing_root, record_root_of_used
 from manager.auth.oidc.provider import OidcIdentity, OidcProvider
 from manager.context import Context
 from manager.state.access import user_credentials
@@ -62,29 +63,29 @@ class OidcApi:
         async with self._request_slots:
             identity = await self._provider.redeem_code(body.code, body.verifier, body.redirect, body.nonce)
         user = self._resolve_user(self._context.store.view(), identity, random_object_id())
-        session, response = await self._issue_session(user, body, identity)
+        cluster = require_cluster_with_ca(self._context.store.view()) if body.csr else None
+        session, response = await self._issue_session(user, body, cluster)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             current = self._resolve_user(view, identity, user.id)
             if current.id != user.id and body.csr:
                 raise Conflict("this user was created by a concurrent sign-in: try again")
             sealed = self._seal_refresh_token(current, identity)
-            return [
-                PutObject(
-                    user_credentials.with_login_session(current, replace(session, refresh=sealed), datetime.now(UTC))
-                )
-            ], None
+            current = user_credentials.with_login_session(current, replace(session, refresh=sealed), datetime.now(UTC))
+            if cluster is not None:
+                current = record_issuing_root(current, session, cluster)
+            return [PutObject(current)], None
 
         await self._context.transact(build)
         log.info("user signed in", user=user.spec.name, role=user.spec.role, by=session.kind)
         return http.json_response(response)
 
     async def _issue_session(
-        self, user: User, body: users_api.SignInRequest, identity: OidcIdentity
+        self, user: User, body: users_api.SignInRequest, cluster: Cluster | None
     ) -> tuple[Token, users_api.SignInResponse]:
+        """Issue a certificate from the CA of `cluster`, or a token if that is None."""
         now, token, certificate = datetime.now(UTC), "", ""
-        if body.csr:
-            cluster = require_cluster_with_ca(self._context.store.view())
+        if cluster is not None:
             holder = PeerIdentity(user.id, users_api.USER_OU, cluster.id)
             certificate = await issue_certificate(cluster, self._context.vault, body.csr, holder, CERTIFICATE_LIFETIME)
             digest = users_api.credential_digest(parse_pem_bundle(certificate)[0])
@@ -138,10 +139,7 @@ class OidcApi:
 
         def build(view: StoreView) -> tuple[Sequence[Change], list[tuple[User, Token]]]:
             users = [(user, digests) for id, digests in report.digests.items() if (user := view.get(User, id))]
-            changed = [
-                (user, user_credentials.record_credential_use(user, digests, datetime.now(UTC)))
-                for user, digests in users
-            ]
+            changed = [(user, _record_use(view, user, digests)) for user, digests in users]
             to_renew = [
                 (after, token)
                 for before, after in changed
@@ -182,6 +180,11 @@ class OidcApi:
         sealed = self._seal_refresh_token(user, identity)
         tokens = [replace(t, expires_at=until, refresh=sealed) if t.digest == digest else t for t in user.tokens]
         return [PutObject(replace(user, tokens=tokens))]
+
+
+def _record_use(view: StoreView, user: User, digests: Collection[bytes]) -> User:
+    used = user_credentials.record_credential_use(user, digests, datetime.now(UTC))
+    return record_root_of_used(used, digests, next(iter(view.all(Cluster))))
 
 
 def _revoke_sessions(view: StoreView, id: str, digest: bytes, revoke_all: bool) -> list[Change]:

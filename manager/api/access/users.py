@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from datetime import UTC, datetime, timedelta
 
 import msgspec
@@ -24,12 +24,15 @@ from common.identity.tls import PeerIdentity
 from common.ids import random_object_id
 from common.model import Cluster, Credential, PreviewGroup, User, UserSpec
 from common.model.base import Spec
+from common.model.user import TOKEN
 from common.notation.web import parse_web_route
 from common.protocol import users_api
 from common.responses.users import UserJson
 from manager.api.access.remote_access import stream_listener_config
 from manager.api.base import Endpoints
 from manager.auth.ca.authority import issue_certificate, issuing_root_ca
+from manager.auth.ca.user_certificates import certificate_state, has_dropped_root, record_issuing_root
+from manager.stacks.gitops.follow_user import describe_dependent_stacks
 from manager.state.access import user_credentials
 from manager.state.grants import find_granted_groups
 from manager.state.lookup import require_object
@@ -94,20 +97,26 @@ class UsersApi(Endpoints):
 
     async def list(self, _: web.Request) -> web.Response:
         users = sorted(self._context.view.all(User), key=lambda user: user.spec.name)
-        return http.json_response([_user_json(user) for user in users])
+        return http.json_response([_user_json(self._context.view, user) for user in users])
 
     async def inspect(self, request: web.Request) -> web.Response:
-        return http.json_response(_user_json(require_object(self._context.view, User, request.match_info["name"])))
+        view = self._context.view
+        user = require_object(view, User, request.match_info["name"])
+        fields = _user_json(view, user)
+        if http.query_bool(request, "dependents"):
+            fields["RemovalWarnings"] = describe_dependent_stacks(view, user.spec)
+        return http.json_response(fields)
 
     async def create(self, request: web.Request) -> web.Response:
         body = await http.read_json(request, CreateUserRequest)
         spec = _validate_spec(UserSpec(name=body.name, role=body.role, stacks=body.stacks, web=body.web))
         _check_can_create(self._context.view, spec)
-        user, issued = await self._issue_credential(User(id=random_object_id(), spec=spec), body)
+        user = User(id=random_object_id(), spec=spec)
+        add_credential, issued = await self._issue_credential(user.id, body)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
             _check_can_create(view, spec)
-            return [PutObject(user)], None
+            return [PutObject(add_credential(user))], None
 
         await self._context.transact(build)
         return http.json_response(issued, 201)
@@ -138,11 +147,10 @@ class UsersApi(Endpoints):
         body = await http.read_json(request, IssueCredentialRequest)
         user = require_object(self._context.view, User, request.match_info["name"])
         check_locally_managed(user)
-        user, issued = await self._issue_credential(user, body)
+        add_credential, issued = await self._issue_credential(user.id, body)
 
         def build(view: StoreView) -> tuple[Sequence[Change], None]:
-            current = require_object(view, User, user.id)
-            renewed = replace(current, token=user.token, certificate=user.certificate)
+            renewed = add_credential(require_object(view, User, user.id))
             return [PutObject(user_credentials.prune_login_sessions(renewed, datetime.now(UTC)))], None
 
         await self._context.transact(build)
@@ -154,22 +162,24 @@ class UsersApi(Endpoints):
         )
         return http.empty_response()
 
-    async def _issue_credential(self, user: User, body: IssueCredentialRequest) -> tuple[User, IssuedCredential]:
-        """Issue a credential, and return the updated user and the response. Raises InvalidArgument, Unavailable."""
+    async def _issue_credential(
+        self, id: str, body: IssueCredentialRequest
+    ) -> tuple[Callable[[User], User], IssuedCredential]:
+        """Issue a credential. Return the function that gives it to the user, and the response. Raises InvalidArgument, Unavailable."""
         check_credential_lifetime(body.expires)
         cluster, lifetime = require_cluster_with_ca(self._context.view), timedelta(seconds=body.expires)
         until = datetime.now(UTC) + lifetime
         if not body.csr:
             token = users_api.new_user_token()
             credential = Credential(digest=users_api.credential_digest(token.encode()), expires_at=until)
-            return replace(user, token=credential), IssuedCredential(id=user.id, token=token, until=until)
-        peer = PeerIdentity(user.id, users_api.USER_OU, cluster.id)
+            return lambda user: replace(user, token=credential), IssuedCredential(id=id, token=token, until=until)
+        peer = PeerIdentity(id, users_api.USER_OU, cluster.id)
         certificate = await issue_certificate(cluster, self._context.vault, body.csr, peer, lifetime)
         not_after = datetime.fromtimestamp(Certificate.from_pem(certificate).not_after, UTC)
         until = min(until, not_after)  # an external CA may issue a longer-lived certificate
         credential = Credential(digest=users_api.credential_digest(parse_pem_bundle(certificate)[0]), expires_at=until)
-        issued = IssuedCredential(id=user.id, certificate=certificate, roots=cluster.tls_info.trust_root, until=until)
-        return replace(user, certificate=credential), issued
+        issued = IssuedCredential(id=id, certificate=certificate, roots=cluster.tls_info.trust_root, until=until)
+        return lambda user: record_issuing_root(replace(user, certificate=credential), credential, cluster), issued
 
     # -- endpoints for the local node
 
@@ -280,13 +290,16 @@ def _check_can_create(view: StoreView, spec: UserSpec) -> None:
         )
 
 
-def _user_json(user: User) -> UserJson:
+def _user_json(view: StoreView, user: User) -> UserJson:
     """Serialize a user without credential digests."""
-    fields = struct_json(replace(user, token=None, certificate=None, tokens=[]), UserJson)
+    fields = struct_json(replace(user, token=None, certificate=None, tokens=[], certificate_roots={}), UserJson)
     if user.token is not None:
         fields["TokenUntil"] = timestamp_json(user.token.expires_at)
     if user.certificate is not None:
         fields["CertificateUntil"] = timestamp_json(user.certificate.expires_at)
+        fields["CertificateState"] = certificate_state(next(iter(view.all(Cluster))), user, user.certificate)
+    if names := [token.name for token in user.tokens if token.kind == TOKEN and token.expires_at > view.now]:
+        fields["NamedTokens"] = names
     return fields
 
 
@@ -301,6 +314,8 @@ def _all_users(view: StoreView) -> users_api.UsersUpdate:
 def _user_updates(view: StoreView, changes: Sequence[ObjectChange]) -> users_api.UsersUpdate | None:
     if any(isinstance(change.object, PreviewGroup) and not (change.before and change.after) for change in changes):
         return _all_users(view)  # creating or removing a group changes what the grants of its name mean
+    if any(map(_changes_trusted_roots, changes)):
+        return _all_users(view)
 
     relevant = [change for change in changes if isinstance(change.object, User)]
     records = [_auth_record(view, change.after) for change in relevant if isinstance(change.after, User)]
@@ -311,12 +326,19 @@ def _user_updates(view: StoreView, changes: Sequence[ObjectChange]) -> users_api
     )
 
 
+def _changes_trusted_roots(change: ObjectChange) -> bool:
+    before, after = change.before, change.after
+    return isinstance(before, Cluster) and isinstance(after, Cluster) and before.tls_info != after.tls_info
+
+
 def _auth_record(view: StoreView, user: User) -> users_api.UserRecord:
+    """Omit the certificates of dropped roots, whose open connections need no further TLS handshake."""
     digests = (
         users_api.CredentialDigest(
             credential.digest, credential.expires_at.timestamp(), credential.last_used_at.timestamp()
         )
         for _, credential in user_credentials.iter_credentials(user)
+        if not any(has_dropped_root(cluster, user, credential) for cluster in view.all(Cluster))
     )
     groups = find_granted_groups(view, user.spec.stacks)
     return users_api.UserRecord(

@@ -167,7 +167,10 @@ class SwarmApi(Endpoints):
             _cluster_at_version(view, version)
             return [PutObject(changed)], None
 
-        return await self._commit_and_respond(build, 200)
+        await self._context.transact(build)
+        if http.query_bool(request, "returnTrustRoot"):  # a remote client may need the new root for its next request
+            return http.json_response({"TrustRoot": changed.tls_info.trust_root})
+        return http.empty_response(200)
 
     async def get_unlock_key(self, _: web.Request) -> web.Response:
         return http.json_response(

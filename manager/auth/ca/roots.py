@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from common.errors import InvalidArgument
+from common.identity.certificate import ROOT_LIFETIME_SECONDS, ROOT_NAME_PREFIX
 from common.identity.x509_utils import (
     ROOT_BACKDATE,
     certificate_builder,
@@ -25,13 +26,13 @@ from common.identity.x509_utils import (
     subject_key_id,
 )
 
-ROOT_LIFETIME = timedelta(days=20 * 365)
+ROOT_LIFETIME = timedelta(seconds=ROOT_LIFETIME_SECONDS)
 
 
 def generate_root_certificate() -> tuple[str, str]:
     """Generate a root certificate and its key as PEM. Each root has a unique subject, so that roots cannot be confused."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"shoal-ca-{secrets.token_hex(4)}")])
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{ROOT_NAME_PREFIX}{secrets.token_hex(4)}")])
     builder = certificate_builder(name, key.public_key(), (now - ROOT_BACKDATE, now + ROOT_LIFETIME), path_length=1)
     return sign_certificate(builder, key), private_key_to_pem(key)
 

@@ -1,11 +1,11 @@
 """Rotates the root CA without downtime.
 
-Each step is a function of the Cluster object, and is pure except for creating the new root.
+Each step is a function of the Cluster object, and is pure except for creating the new root and the new join secrets.
 
 1. All nodes receive the new root and trust both. The old root still issues certificates.
 2. The new root issues certificates, and nodes renew theirs. Each chain includes the new root cross-signed by the old one, for
    nodes that missed step 1 or join with an old token.
-3. Once every node has a certificate from the new root, the old root is dropped and the join tokens pin the new one.
+3. Once every node has a certificate from the new root, the old root is dropped and the join tokens are replaced.
 
 manager/loops/cluster/root_rotation.py decides when each step is complete.
 """
@@ -29,6 +29,7 @@ from manager.auth.ca.authority import (
     storable_ca_config,
     unseal_root_key,
 )
+from manager.auth.ca.tokens import JOIN_ROLES, rotate_join_secrets
 from manager.state.vault import Vault
 
 
@@ -145,8 +146,8 @@ def must_renew_certificate(cluster: Cluster, node: Node) -> bool:
     return reported is None or reported.cert_issuer_public_key != cluster.tls_info.cert_issuer_public_key
 
 
-def finish_root_rotation(cluster: Cluster) -> Cluster:
-    """Perform step 3: drop the old root. The join tokens then pin the new one."""
+def finish_root_rotation(cluster: Cluster, vault: Vault) -> Cluster:
+    """Perform step 3: drop the old root, and replace the join secrets, because a token's other part is public."""
     assert cluster.root_rotation is not None
     root, config = replace(cluster.root_rotation.root, cross_signed=""), cluster.spec.ca_config
     return replace(
@@ -157,6 +158,7 @@ def finish_root_rotation(cluster: Cluster) -> Cluster:
         root_ca=root,
         root_rotation=None,
         tls_info=build_tls_info(root.certificate, root),
+        join_secrets=rotate_join_secrets(cluster.join_secrets, vault, *JOIN_ROLES),
     )
 
 

@@ -1,6 +1,6 @@
 """Builds join tokens from a per-role secret, which is stored encrypted, and the digest of the root certificate.
 
-Rotating the root therefore changes the tokens, and read access to the store or to etcd is not enough to join.
+Read access to the store or to etcd is not enough to join.
 """
 
 from __future__ import annotations

@@ -8,6 +8,7 @@ root would be locked out.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 
 from common.model import Cluster, Node
 from manager.auth.ca.rotation import (
@@ -16,16 +17,22 @@ from manager.auth.ca.rotation import (
     switch_to_new_root_ca,
     trusts_all_roots,
 )
+from manager.auth.ca.user_certificates import complete_root_records
 from manager.loops.base import Requeue
+from manager.state.vault import Vault
 from manager.store.base import Change, ObjectChange, PutObject, StoreView
 
 QUEUE_KEY = "root"
+BATCH_SIZE = 100  # users per commit
 
 
 class RootCARotationLoop:
     name = "root rotation"
     serial = False
     kinds = (Cluster, Node)
+
+    def __init__(self, vault: Vault) -> None:
+        self._vault = vault
 
     def keys(self, change: ObjectChange) -> Iterable[str]:
         return [QUEUE_KEY] if _affects_rotation(change) else []
@@ -41,7 +48,11 @@ class RootCARotationLoop:
         if rotation.issuing:
             if any(must_renew_certificate(cluster, node) for node in nodes):
                 return []
-            return [PutObject(finish_root_rotation(cluster))]
+            return [PutObject(finish_root_rotation(cluster, self._vault))]
+
+        if users := [*islice(complete_root_records(view, cluster), BATCH_SIZE)]:
+            return [*map(PutObject, users), Requeue(QUEUE_KEY, view.now)]
+
         bridged = bool(rotation.root.cross_signed)
         if all(trusts_all_roots(cluster, node) for node in nodes if not (bridged and node.status.state == "down")):
             return [PutObject(switch_to_new_root_ca(cluster))]

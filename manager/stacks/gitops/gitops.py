@@ -31,6 +31,7 @@ from common.revision_notes import COMMIT_NOTE_PREFIX
 from common.text.commits import format_commit
 from manager.stacks.deploys.planner import PlannedDeploy, plan_deploy
 from manager.stacks.gitops.builds import cancel_build, find_attempt, seconds_until_attempt, with_build
+from manager.stacks.gitops.follow_user import list_replacement_commands
 from manager.stacks.gitops.logins import seal_login, unseal_login
 from manager.stacks.history.deploy_history import deploy_of_build
 from manager.stacks.plans.translate import PreparedDeployment
@@ -144,7 +145,7 @@ def find_build_caller(view: StoreView, stack: Stack) -> Caller:
     """Return the identity with which the repository's commits are built and deployed. Raises NotFound, InvalidArgument."""
     assert stack.follow is not None
     if stack.follow.user:
-        return _require_deploy_user(view, stack.spec.name, stack.follow)
+        return _require_follow_user(view, stack)
     if user := find_unapproved_user(view, stack):
         _check_aliases_kept(view, stack)
         return Caller(user, DEPLOY, (stack.spec.name,))
@@ -167,6 +168,23 @@ def _check_aliases_kept(view: StoreView, stack: Stack) -> None:
     for service in view.find(Service, "stack", stack.spec.name):
         if confine_deploy_user_spec(view, service.spec).task_template != service.spec.task_template:
             raise Conflict(f"service {service.spec.name} needs the admin role for its alias on a shared network")
+
+
+def _require_follow_user(view: StoreView, stack: Stack) -> Caller:
+    """Return the user of a stack that already follows. An admin has ended that user's access on purpose, if it is missing."""
+    assert stack.follow is not None
+    user = stack.follow.user
+    try:
+        return _require_deploy_user(view, stack.spec.name, stack.follow)
+    except NotFound:
+        raise NotFound(f"user {user} does not exist: {_advise_other_user(view, stack)}") from None
+    except InvalidArgument:
+        cause = f"user {user} does not have the deploy role for stack {stack.spec.name}"
+        raise InvalidArgument(f"{cause}: {_advise_other_user(view, stack)}") from None
+
+
+def _advise_other_user(view: StoreView, stack: Stack) -> str:
+    return f"switch to another user with `{' && '.join(list_replacement_commands(view, stack))}`"
 
 
 def _require_deploy_user(view: StoreView, stack: str, source: GitOpsSource) -> Caller:

@@ -58,6 +58,8 @@ CORRECTIONS = {
     "one-off-drain": Correction("Repeated one-off commands", wrong="run run", right="run"),
     "init-step": Correction("Attached init steps", wrong="waiting", right="returned"),
     "privileged-device": Correction("Privileged devices", wrong="missing", right="mapped"),
+    "renewed-import": Correction("Renewed contexts", wrong="refused", right="imported"),
+    "rotated-api": Correction("API certificate after a rotation", wrong="rejected", right="connected"),
     "buildable-pull": Correction("Pulls of buildable images", wrong="skipped", right="pulled"),
     "pull-after-down": Correction("Pulls before a partial deploy", wrong="1", right="2", flags=_OWN_REGISTRY_AS_HUB),
     "split-file": Correction("Moved services", wrong="removed", right="deployed"),

@@ -173,3 +173,19 @@ def test_rotation_progress_counts_nodes_and_lists_unreachable_ones() -> None:
     assert not ca_rotation_progress(SWARM, nodes).complete
     assert ca_rotation_progress(SWARM, [node("a", NEW_TLS_INFO), node("c", OLD_TLS_INFO, "down")]).complete
     assert not ca_rotation_progress(rotating, [node("a", NEW_TLS_INFO)]).complete
+
+
+@pytest.mark.parametrize(("answer", "code"), [("n", 1), ("y", 0)])
+def test_ca_rotate_asks_a_terminal_before_it_cuts_off_users(
+    serve: Serve, monkeypatch: pytest.MonkeyPatch, answer: str, code: int
+) -> None:
+    fake = serve(SWARM)
+    users = [{"Spec": {"Name": "anna"}, "CertificateUntil": "2030-01-01T00:00:00Z"}]
+    fake.responses["GET /shoal/v1/cluster/users"] = json_response(users)
+    prompt = Mock(return_value=answer)
+    monkeypatch.setattr("cli.commands.swarm.rotation_access.is_interactive", lambda: True)
+    monkeypatch.setattr("builtins.input", prompt)
+
+    assert run_command_line(["swarm", "ca", "--rotate", "-d"]) == code
+    assert "anna needs a new context" in prompt.call_args.args[0]
+    assert any(line.startswith("POST") for line in fake.lines) == (answer == "y")

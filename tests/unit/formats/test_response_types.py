@@ -67,7 +67,7 @@ ADDED_KEYS = {
     Plan: {"HasVolumeScope", "Variables"},
     registry.RegistryAccountJson: {"Trouble"},
     stacks.RevisionJson: {"Message", "Changes", "ServiceContents"},
-    users.UserJson: {"TokenUntil", "CertificateUntil"},
+    users.UserJson: {"TokenUntil", "CertificateUntil", "CertificateState", "NamedTokens", "RemovalWarnings"},
 }
 # The Struct would omit the default value of these keys, but they never have it.
 ALWAYS_SET_KEYS = {

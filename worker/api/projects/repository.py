@@ -15,7 +15,7 @@ from common.errors import InvalidArgument
 from common.fs.gitsource import GitSource, isolated_git_environment, uses_ssh
 from common.model import GitOpsSource
 from common.model.stack import RevisionSource
-from common.protocol.gitops_api import PollRepositoryRequest, PollRepositoryResponse
+from common.protocol.gitops_api import CHANGED_HOST_KEY_ADVICE, PollRepositoryRequest, PollRepositoryResponse
 from common.text.commits import MAX_AUTHOR_LENGTH, MAX_SUBJECT_LENGTH
 from worker.builder.gitclone import (
     fetch_git_repository,
@@ -132,10 +132,6 @@ def _git_environment(source: GitSource, request: PollRepositoryRequest, hosts: P
     except InvalidArgument as error:
         if "Host key verification failed" not in error.message:
             raise
-        raise InvalidArgument(
-            f"the SSH host key of {source.url} has changed: "
-            "if this is expected, run `shoal stack follow --stop STACK`, and follow the repository again "
-            "with all its flags, including any --user, without which commits have the admin role"
-        ) from None
+        raise InvalidArgument(f"the SSH host key of {source.url} has changed: {CHANGED_HOST_KEY_ADVICE}") from None
     finally:
         os.close(fd)

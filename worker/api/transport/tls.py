@@ -63,7 +63,7 @@ class ApiTls:
     async def run(self, public_host: str = "") -> None:
         """Track membership changes and renew the server certificate, which also covers `public_host`, until canceled."""
         while True:
-            changed = asyncio.create_task(self._membership.wait_for_change())
+            changed = asyncio.create_task(self._membership.wait_for_trust_change())
             self.context.verify_mode = ssl.CERT_REQUIRED if self._membership.is_standalone else ssl.CERT_OPTIONAL
             try:
                 delay = await self._ensure_certificate(public_host)

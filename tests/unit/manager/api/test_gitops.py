@@ -13,7 +13,13 @@ from msgspec.structs import replace
 from common.auth.caller import DEPLOY, VIEW, Caller
 from common.errors import Unavailable
 from common.model import Service, Stack, StackVariables, User, UserSpec
-from common.protocol.gitops_api import BuildEvent, DeployCommitRequest, PollRepositoryRequest, PollRepositoryResponse
+from common.protocol.gitops_api import (
+    CHANGED_HOST_KEY_ADVICE,
+    BuildEvent,
+    DeployCommitRequest,
+    PollRepositoryRequest,
+    PollRepositoryResponse,
+)
 from manager.context import Context
 from manager.controllers.gitops import GitOpsController
 from manager.controllers.members import StandaloneConsensusGroup
@@ -463,6 +469,20 @@ async def test_confirmed_commit_keeps_its_role_and_survives_a_leader_change(
     assert leader.image == "web:1"
     assert repository.builds[-1].caller.role == DEPLOY
     assert (await manager.get(PATH))["CommitRole"]["Role"] == DEPLOY
+
+
+async def test_advice_for_a_changed_host_key_names_the_user_and_fits_into_status(
+    manager: Api, leader: GitOpsHarness, repository: FakeRepository
+) -> None:
+    await enable_sync(manager)
+    repository.error = Unavailable(f"the SSH host key of {URL} has changed: {CHANGED_HOST_KEY_ADVICE}")
+    await leader.poll()
+    stack = replace(leader.stack, follow=replace(leader.stack.follow, user="ci"))
+
+    (finding,) = stack_findings(manager.store.view(), stack)
+    assert finding.text.endswith("has changed")
+    assert "`shoal stack follow --stop shop`, and follow it again with --user ci" in finding.remedy
+    assert len(finding.remedy) < 150
 
 
 async def test_strict_setting_neither_restricts_commits_nor_ends_with_an_approval(

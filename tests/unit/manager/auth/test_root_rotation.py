@@ -27,7 +27,7 @@ class RotationCluster:
 
     def __init__(self, store: StateStore) -> None:
         self._store = store
-        self._loop = RootCARotationLoop()
+        self._loop = RootCARotationLoop(VAULT)
 
     @property
     def cluster(self) -> Cluster:
@@ -116,6 +116,21 @@ async def test_root_rotation_proceeds_in_three_phases(harness: RotationCluster) 
     for token in (join_tokens.worker, join_tokens.manager):
         assert JoinToken.parse(token).find_pinned_root(last.root_ca.certificate)
     assert last.spec.ca_config.force_rotate == 1
+
+
+async def test_join_secrets_are_replaced_when_the_last_node_has_rotated(harness: RotationCluster) -> None:
+    def read_secrets() -> set[str]:
+        tokens = build_join_tokens(harness.cluster, VAULT)
+        return {JoinToken.parse(token).secret for token in (tokens.worker, tokens.manager)}
+
+    old = read_secrets()
+    await harness.update_ca_config(force_rotate=1)
+    await harness.trust("a", "b")
+    await harness.renew("a", "b")
+    assert read_secrets() == old
+
+    await harness.renew("down")
+    assert len(read_secrets() - old) == 2
 
 
 async def test_rotation_without_cross_signature_waits_for_down_nodes(harness: RotationCluster) -> None:
@@ -227,7 +242,7 @@ async def test_malformed_trust_root_report_counts_as_not_trusting(harness: Rotat
 
 
 def test_loop_is_triggered_by_tls_info_changes_and_node_removal() -> None:
-    loop, node = RootCARotationLoop(), Node(id="a")
+    loop, node = RootCARotationLoop(VAULT), Node(id="a")
     updated = replace(node, description=NodeDescription(tls_info=TLSInfo(trust_root="x")))
     assert loop.keys(ObjectChange(node, updated)) == ["root"]
     assert loop.keys(ObjectChange(node, None)) == ["root"]

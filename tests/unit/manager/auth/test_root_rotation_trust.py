@@ -42,7 +42,7 @@ class RotationModel:
     def __init__(self) -> None:
         self._machine = StoreStateMachine()
         self._revision = 0
-        self._loop = RootCARotationLoop()
+        self._loop = RootCARotationLoop(VAULT)
         self._commit(PutObject(initial_cluster()))
         self.holds = dict.fromkeys(NODES, issuing_root_ca(self.cluster))
         self.trusts = dict.fromkeys(NODES, self.cluster.tls_info.trust_root)
