@@ -227,7 +227,7 @@ class WorkerDaemon:
         self._image_access = DeployRoleImageAccess(settings, manager, previews, self._images.components.catalog)
         firewall = networks.firewall_watcher
         self._api_listener = ClusterApiListener(
-            settings, membership, manager, firewall.set_api_port, firewall.set_configured_api_port
+            settings, membership, manager, firewall.set_api_port, firewall.set_api_config
         )
 
     async def start_up(self, stack: AsyncExitStack) -> None:

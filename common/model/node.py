@@ -406,6 +406,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     - `rebalancing_stateless_only`: the running rebalance has that limit.
     - `rebalancing_since`: the start of the running rebalance, or None once it has finished.
     - `network_keys`: the number of requested key rotations for encrypted networks.
+    - `opens_api_port`: version 0.8.0 or later has enabled the TCP API, which is the consent to open its port in firewalls.
     - `removed_nodes`: the certificate expiry of each node that was removed with a valid certificate (manager/auth/ca/removal.py).
     - `removed_at`: the removal time of recently removed nodes.
     - `grant_salt`: keeps former managers from deriving current grant keys (common/auth/grants.py).
@@ -438,6 +439,7 @@ class Cluster(Object, frozen=True, kw_only=True):
     registry: RegistryConfig = RegistryConfig()
     implicit: bool = False
     network_keys: int = 0
+    opens_api_port: bool = False
     places_all_volumes: bool = field(name="Homes", default=False)
     shared_paths: list[str] = []
     auto_rebalance: bool = field(name="Rebalances", default=False)

@@ -59,6 +59,7 @@ class ApiListenerConfig(msgspec.Struct, frozen=True):
 
     host: str = ""
     port: int = 0
+    opens_port: bool = False  # see `Cluster.opens_api_port`
 
 
 class CredentialUseReport(msgspec.Struct, frozen=True):

@@ -33,10 +33,14 @@ def wait_for_open_ports(lab: VersionedLab, expected: set[int]) -> None:
     until(lambda: list_open_ports() == expected, lambda: f"{list_open_ports()} becomes {expected}", timeout=60)
 
 
+def run_client(host: VersionedHost, arguments: str) -> str:
+    """Run the current client inside the host."""
+    return host.run("env", f"PYTHONPATH={REPO}", "sh", "-c", f"{sys.executable} -m shoal {arguments}")
+
+
 def read_firewall_findings(host: VersionedHost) -> str:
     """Return the findings even if one is an error, as while the upgraded daemon is still adding its bridge to firewalld."""
-    doctor = f"{sys.executable} -m shoal doctor --format '{{{{.Topic}}}}: {{{{.Text}}}}: {{{{.Next}}}}'"
-    return host.run("env", f"PYTHONPATH={REPO}", "sh", "-c", f"{doctor} | sed -n /^firewall/p")
+    return run_client(host, "doctor --format '{{.Topic}}: {{.Text}}: {{.Next}}' | sed -n /^firewall/p")
 
 
 def start_release(lab: VersionedLab, name: str) -> VersionedHost:
@@ -49,7 +53,7 @@ def start_release(lab: VersionedLab, name: str) -> VersionedHost:
     host.start()
     lab.load(busybox_archive())
     host.shoal("swarm", "init", "--advertise-addr", host.ip)
-    host.shoal("cluster", "api", "enable")
+    host.shoal("cluster", "api", "enable")  # the release's client runs inside the host
     host.shoal("web", "update", "--health-port", "8404")
     for port in (5432, 6379):
         host.docker("run", "--detach", "--restart=always", f"--publish={port}:80", "busybox", "httpd", "-f")
@@ -109,6 +113,6 @@ def test_upgrade_opens_no_port_until_a_command_does(name: str) -> None:
         host.run("sh", "-ec", FIREWALLS[name].reload)
         host.shoal("web", "update", "--health-port", "8405")
         wait_for_open_ports(lab, {5432, 6379, 8405})
-        set_up_firewall(host, REPO)
+        run_client(host, "cluster api enable")
         wait_for_open_ports(lab, {2376, 5432, 6379, 8405})
         until(lambda: not read_firewall_findings(host), "doctor is satisfied", timeout=60)

@@ -42,14 +42,14 @@ class ClusterApiListener:
         membership: NodeMembership,
         manager: LocalManagerClient,
         on_port_change: Callable[[int], None],
-        on_configure: Callable[[int], None],
+        on_configure: Callable[[ApiListenerConfig], None],
     ) -> None:
         self._has_own_host = any(host.startswith("tcp://") for host in settings.hosts)
         self._settings = settings
         self._membership = membership
         self._manager = manager
         self._on_port_change = on_port_change
-        self._on_configure = on_configure  # gets the port even before it is bound
+        self._on_configure = on_configure  # is called even before the port is bound
         self._config = ApiListenerConfig()
         self._is_bound = False
         self.listen_error = ""  # why the port cannot be opened
@@ -70,8 +70,8 @@ class ClusterApiListener:
         async with asyncio.TaskGroup() as group:
             server = group.create_task(self._serve(runner))
             async for config in self._watch_config():
-                self._on_configure(config.port)
-                if config != self._config:
+                self._on_configure(config)
+                if (config.host, config.port) != (self._config.host, self._config.port):
                     server.cancel()
                     await asyncio.wait([server])
                     self._config = config

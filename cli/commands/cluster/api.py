@@ -71,7 +71,8 @@ def disable(session: CliSession) -> None:
 
 def _set_port(client: DaemonClient, port: int | None) -> None:
     swarm = client.get("/swarm")
-    client.post("/swarm/update", with_api_port(swarm["Spec"], port), version=swarm["Version"]["Index"])
+    spec = with_api_port(swarm["Spec"], port)
+    client.post("/swarm/update", spec, version=swarm["Version"]["Index"], openApiPort=port is not None)
 
 
 def _wait_for_listener(tls: ssl.SSLContext, url: str, report: Report) -> None:

@@ -63,7 +63,9 @@ class DaemonFacts(NamedTuple):
 
     has_other_root: bool = False  # before 0.8.0, it then left the firewall unchanged
     wireguard_interface: str = WIREGUARD_INTERFACE
-    ports_in_use: list[str] | None = None  # including those that it has yet to listen on
+    ports_in_use: list[str] | None = (
+        None  # even if it has yet to listen, but without those that a command has requested again
+    )
     health_port: str | None = None
     opens_health_port: bool = False
 

@@ -3,7 +3,7 @@
 Before 0.8.0, a daemon with another root never updated the firewall, which may therefore differ from the desired rules. The first daemon
 that maintains such a firewall records the differences, and withholds them until the administrator runs the setup again:
 
-1. A port that was in use, but that Shoal had not opened, stays closed for as long as it is in use.
+1. A port that was in use, but that Shoal had not opened, stays closed for as long as it is in use, or until a command requests it again.
 2. A rule of the setup that was missing is not restored. Only the containers' outbound connections always are.
 3. ufw's rules apply to published ports as they did. Later changes of those rules take effect.
 """
@@ -25,12 +25,12 @@ def update_withheld_ports(
     withheld: WithheldChanges, known: Sequence[str], current: Sequence[str], in_use: Sequence[str] | None
 ) -> WithheldChanges:
     """Apply rule 1. The configuration listed the ports `known` and now lists `current`. `in_use` is None until managers respond."""
+    ports = set(withheld.ports)
     if not withheld.has_all_ports:
-        added = [port for port in (*current, *(in_use or ())) if port not in known]
-        return replace(withheld, ports=sorted({*withheld.ports, *added}), has_all_ports=in_use is not None)
+        ports |= {*current, *(in_use or ())}.difference(known)
     if in_use is None:
-        return withheld
-    return replace(withheld, ports=[port for port in withheld.ports if port in in_use])
+        return replace(withheld, ports=sorted(ports))
+    return replace(withheld, ports=sorted(ports.intersection(in_use)), has_all_ports=True)
 
 
 def follow_ufw_changes(enforced: Sequence[str], seen: Sequence[str], desired: Sequence[str]) -> list[str]:

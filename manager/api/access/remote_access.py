@@ -36,7 +36,7 @@ def _read_config(view: StoreView, node_id: str) -> ApiListenerConfig:
     if cluster is None or cluster.implicit or node is None or node.manager_status is None:
         return ApiListenerConfig()
     host = find_api_host(node.spec.labels, node.manager_status.addr)
-    return ApiListenerConfig(host, parse_api_port(cluster.spec.labels))
+    return ApiListenerConfig(host, parse_api_port(cluster.spec.labels), cluster.opens_api_port)
 
 
 def check_api_port_change(view: StoreView, cluster: Cluster, spec: ClusterSpec) -> None:

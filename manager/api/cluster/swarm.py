@@ -158,6 +158,8 @@ class SwarmApi(Endpoints):
         )
         if http.query_bool(request, "rotateNetworkKeys"):
             changed = replace(changed, network_keys=changed.network_keys + 1)
+        if http.query_bool(request, "openApiPort"):
+            changed = replace(changed, opens_api_port=True)
         if http.query_bool(request, "rotateClusterKey"):
             changed = _start_key_rotation(changed, self._context.vault, self._context.view)
         if spec.ca_config != cluster.spec.ca_config:
@@ -232,6 +234,7 @@ def _cluster_json(cluster: Cluster) -> dict[str, Any]:
         join_secrets=JoinSecrets(),
         unlock_key=b"",
         network_keys=0,
+        opens_api_port=False,
         ingress_fallback_subnets=[],
         volume_restores=[],
         compose_imports=[],

@@ -41,7 +41,9 @@ class RemoteAccessEndpoints:
         swarm = await self._query_manager("/swarm")
         port = node_access.choose_api_port(swarm["Spec"], body.port)
         spec = node_access.with_api_port(swarm["Spec"], port)
-        await self._manager.call("POST", "/swarm/update", spec, version=str(swarm["Version"]["Index"]))
+        await self._manager.call(
+            "POST", "/swarm/update", spec, version=str(swarm["Version"]["Index"]), openApiPort="true"
+        )
         return http.empty_response()
 
     async def _inspect(self, request: web.Request) -> web.Response:

@@ -23,6 +23,7 @@ from common.host.firewall.nft_listing import NftChain
 from common.host.firewall.ufw import UFW_RULE_CHAINS
 from common.model import NodeDescription
 from common.protocol.checkup import WARNING, DoctorFinding
+from common.protocol.users_api import ApiListenerConfig
 from common.settings import DaemonSettings
 from worker.network.doctor.doctor import SCAN_PERIOD, NetworkDoctor
 from worker.network.doctor.foreign_firewalls import HostRuleset, list_routed_networks, read_host_ruleset
@@ -74,7 +75,7 @@ class HostFirewallWatcher:
         self._synced: _SyncInputs | None = None
         self._next_sync = 0.0
         self._api_port = 0
-        self._configured_api_port: int | None = None
+        self._api_config: ApiListenerConfig | None = None
         self._health_port: str | None = None
         self._opens_health_port = False
         self._withheld_changes: list[str] = []
@@ -85,9 +86,9 @@ class HostFirewallWatcher:
         self._api_port = port
         self._request_sync()
 
-    def set_configured_api_port(self, port: int) -> None:
-        if port != self._configured_api_port:
-            self._configured_api_port = port
+    def set_api_config(self, config: ApiListenerConfig) -> None:
+        if config != self._api_config:
+            self._api_config = config
             self._request_sync()
 
     def set_health_port(self, port: int, is_opened: bool) -> None:
@@ -217,9 +218,11 @@ class HostFirewallWatcher:
 
     def _list_ports_in_use(self) -> list[str] | None:
         listening = self._firewall.listening_ports
-        if listening is None or self._configured_api_port is None:
+        if listening is None or self._api_config is None:
             return None
-        tcp_ports = sorted(port for port in (*listening, self._configured_api_port) if port)
+        tcp_ports = sorted(listening)
+        if self._api_config.port and not self._api_config.opens_port:
+            tcp_ports.append(self._api_config.port)
         return [*self._list_node_ports(), *(f"{port}/tcp" for port in tcp_ports)]
 
 
