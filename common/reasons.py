@@ -60,3 +60,6 @@ class ErrorCode(StrEnum):
     NO_SUCH_CONTAINER = "no_such_container"
     NO_SUCH_IMAGE = "no_such_image"
     WHOLE_CONTEXT_NEEDED = "whole_context_needed"  # fails a build with `partial=1`, which the client then repeats
+
+
+SKIPPED_FOR_SPACE = "skipped, because it may not fit"  # a test restore's result, which the client offers to override

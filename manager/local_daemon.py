@@ -89,6 +89,7 @@ class LocalDaemonClient:
             "SetAside": True,
             "Operation": restore.id,
             "Canceled": restore.canceled,
+            "UseReserve": restore.use_reserve,
         }
         is_restored = False
         async with self._open(RESTORE_PATH, msgspec.json.encode(request), None) as response:

@@ -12,11 +12,20 @@ _USER_TIME_FIELD, _SYSTEM_TIME_FIELD = 11, 12  # of /proc/PID/stat, counted from
 
 def read_transferred_bytes(pid: int) -> int:
     """Return the bytes that the process has read from and written to files, pipes and sockets, or 0 if that is unknown."""
+    return _sum_io_counters(pid, "rchar", "wchar")
+
+
+def read_written_bytes(pid: int) -> int:
+    """Return the written part of `read_transferred_bytes`."""
+    return _sum_io_counters(pid, "wchar")
+
+
+def _sum_io_counters(pid: int, *names: str) -> int:
     try:
         counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
     except OSError:
         return 0
-    return int(counters["rchar"]) + int(counters["wchar"])
+    return sum(int(counters[name]) for name in names)
 
 
 def _read_cpu_ticks(pid: int) -> int:

@@ -80,6 +80,7 @@ STRICT_STACKS = (
 GIT_LOGINS = "Git logins"  # an older manager would drop `Stack.sealed_login`
 SIDECARS = "sidecar groups"  # an older manager would separate them, and an older node would not order their stops
 HEARTBEAT_RECEIVERS = "heartbeat receivers"  # an older leader would post alerts to the URL, and send no heartbeats
+RESTORE_RESERVE = "restore reserve"  # an older manager would drop `VolumeRestore.use_reserve`
 # The features that this release advertises.
 SUPPORTED_FEATURES = [
     *CONTAINER_EXTENSIONS,
@@ -125,4 +126,5 @@ SUPPORTED_FEATURES = [
     PREVIEWS,
     STRICT_STACKS,
     SIDECARS,
+    RESTORE_RESERVE,
 ]

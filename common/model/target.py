@@ -30,6 +30,12 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     keep: dict[str, dict[str, int]] = {}
 
     @property
+    def directory(self) -> str:
+        """Return the repository's path if it is a directory on the node, or else ""."""
+        path = self.repository.removeprefix("local:")
+        return path if path.startswith("/") else ""
+
+    @property
     def location(self) -> str:
         """Return the repository as it is shown to users."""
         return NODES_PREFIX + ",".join(place.host for place in self.nodes) if self.nodes else self.repository

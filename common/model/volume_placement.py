@@ -145,6 +145,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     - `diverged_replicas`: those of them that were replicas with newer data than the primary, by name.
     - `backed_up_at`: the start of the last successful backup.
     - `backup_started_at`, `backup_percent`: the start of the running backup (EPOCH if none) and its progress, in steps of 10.
+    - `backup_waits_for`: the volume whose backup keeps this one's scheduled backup from starting.
     - `error`: from the last replication or backup.
     - `handoff_count`: set to the placement's `close_count` once the next primary has received all data of the closed volume.
     - `restarted`: the node has a replica, and has restarted since the primary last contacted it.
@@ -174,6 +175,7 @@ class VolumeState(Spec, frozen=True, kw_only=True):
     writer_killed_at: datetime | None = None
     accepted_timeout_change: datetime = EPOCH
     promise_seconds: int = 0
+    backup_waits_for: str = ""
 
     def snapshot_order(self) -> tuple[int, datetime]:
         """Return a key that sorts replicas from the oldest data to the newest."""
@@ -230,6 +232,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     - `path_history`, `path_services`: the PathHistory of a project volume whose path was renamed. Nodes do not receive them.
     - `writer_images`: the Docker Official Images and data stores that last wrote to it, with their digests. Nodes do not receive them.
     - `backed_up_at`: the start of the last backup that any primary reported. Nodes do not receive it.
+    - `backups_by_node`: the same time, or EPOCH, for each of the latest primaries, newest last. Nodes do not receive it.
     - `owner`: set for an anonymous volume, which has a placement only while it moves (manager/loops/volumes/slot_volume_moves.py).
     - `retired`: that move has ended, and the placement remains only until the other nodes have dropped their copies.
     - `timeout_change`: set until the primary has accepted a shorter `failover_after`.
@@ -266,6 +269,7 @@ class VolumePlacement(Object, frozen=True, kw_only=True):
     owner: AnonymousVolume | None = None
     retired: bool = False
     backed_up_at: datetime = EPOCH
+    backups_by_node: dict[str, datetime] = {}
     addresses: dict[str, str] = {}
     tracks_lineage: bool = False
     timeout_change: TimeoutChange | None = None

@@ -17,6 +17,7 @@ class VolumeRestore(Spec, frozen=True, kw_only=True):
     - `services`: the IDs of the services that must have stopped. `restarted` lists those that were started at the end.
     - `percent`: the progress, in steps of 10.
     - `canceled`: a user wants it to end without replacing the data.
+    - `use_reserve`: it may use the disk space that is reserved for applications.
     - `error`: why the last attempt failed, or why a service could not be started.
     """
 
@@ -32,6 +33,7 @@ class VolumeRestore(Spec, frozen=True, kw_only=True):
     percent: int = 0
     canceled: bool = False
     error: str = ""
+    use_reserve: bool = False
 
     @property
     def is_active(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime
 
 import msgspec
@@ -49,17 +50,31 @@ class BeginRestoreRequest(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: str
     target: Target
     taken_at: datetime = EPOCH
+    use_reserve: bool = False
+
+
+class VolumeHolder(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a node that has or had a volume. `backed_up_at` is the start of its last scheduled backup, or EPOCH."""
+
+    node: NodeLocation
+    backed_up_at: datetime
+    is_primary: bool = False
+    is_removed: bool = False
 
 
 class BackupSite(msgspec.Struct, frozen=True, kw_only=True):
     """Holds an operation's node and target. `node` is None if any node can run it. `target` is None if unknown to managers.
 
-    `target_name` is the requested or scheduled target, which may be one that only a node stores.
+    `target_name` is the requested or scheduled target, which may be one that only a node stores. `holders` and
+    `lineage` describe the volume. `supports_use_reserve` is true if all managers pass that option to an in-place restore.
     """
 
     node: NodeLocation | None = msgspec.field(name="place", default=None)
     target: Target | None = None
     target_name: str = ""
+    holders: Sequence[VolumeHolder] = ()
+    lineage: str = ""
+    supports_use_reserve: bool = False
 
 
 class ScheduledVolume(msgspec.Struct, frozen=True, kw_only=True):

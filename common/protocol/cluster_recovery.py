@@ -115,6 +115,7 @@ class RecoverRequest(EngineSpec, frozen=True, kw_only=True):
     exclude_volumes: list[str] = []
     dry_run: bool = False
     rehearse: bool = False
+    use_reserve: bool = False
     backup_id: str = ""
     listen_addr: str = ""
     advertise_addr: str = ""
@@ -135,6 +136,7 @@ class RecoverySummary(EngineSpec, frozen=True, kw_only=True):
 
     `size` is the number of bytes to restore. `stopped_services` explains, by name, why a service is not started.
     `other_backup_ids` has the time of the last backup of each other cluster with the same cluster ID.
+    `space_warning` is set if the data may not fit. A dry run then fails.
     """
 
     cluster_id: str
@@ -145,3 +147,4 @@ class RecoverySummary(EngineSpec, frozen=True, kw_only=True):
     stopped_services: dict[str, str]
     backup_id: str = ""
     other_backup_ids: dict[str, datetime] = {}
+    space_warning: str = ""

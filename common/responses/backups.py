@@ -49,6 +49,13 @@ class RestoreStartedJson(RestoreIdJson):
     """Describes the response of POST /volumes/restore/in-place. `Time` is that of the snapshot."""
 
     Time: Timestamp
+    Warnings: NotRequired[list[str]]
+
+
+class RestorePlanJson(BackupSnapshotJson):
+    """Describes the response of POST /volumes/restore/plan."""
+
+    Warnings: NotRequired[list[str]]
 
 
 class RestoreJson(TypedDict):

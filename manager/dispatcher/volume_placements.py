@@ -37,6 +37,7 @@ def volume_placement_for_node(view: StoreView, id: str, node_id: str) -> VolumeP
         failover_wait=None,
         failover_request=None,
         backed_up_at=EPOCH,
+        backups_by_node={},
         losses=[VolumeLoss(epoch=loss.epoch) for loss in placement.losses],
         version=Version(),
         updated_at=EPOCH,

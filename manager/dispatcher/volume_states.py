@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from common.aio.timeouts import wait_event
 from common.model import Node, VolumePlacement, VolumeState
+from manager.state.backups.backup_holders import update_backups_by_node
 from manager.state.lookup import node_name
 from manager.state.volumes.volume_losses import record_diverged_replicas, record_killed_writer
 from manager.state.volumes.volumes import last_backup_time
@@ -87,7 +88,7 @@ def volume_placement_changes(view: StoreView, batch: Mapping[StateKey, VolumeSta
 def _apply_states(view: StoreView, placement: VolumePlacement, states: dict[str, VolumeState]) -> VolumePlacement:
     updated = record_diverged_replicas(view, replace(placement, states=states), placement.states)
     updated = record_killed_writer(view, updated, placement.states)
-    return replace(updated, backed_up_at=last_backup_time(updated))
+    return replace(updated, backed_up_at=last_backup_time(updated), backups_by_node=update_backups_by_node(updated))
 
 
 def _normalize_state(view: StoreView, state: VolumeState) -> VolumeState:

@@ -146,8 +146,12 @@ def volume_backup_findings(view: StoreView, placement: VolumePlacement) -> Itera
     cause = error or state.error or "the scheduled backup is overdue"
     if stall_cause:
         cause += f", and {stall_cause}"
+    if state.backup_waits_for:
+        cause += f", and it waits for the backup of volume {state.backup_waits_for}"
     text = f"volume {name} has no current backup: {cause}{format_last_success(backed_up_at)}"
     remedy = f"check `shoal volume target ls`, then run `shoal volume backup {name}`"
+    if state.backup_waits_for:
+        remedy = "wait for that backup, or free enough space on the node for staging copies of both volumes"
     primary = view.get(Node, placement.primary)
     alert_subject = node_name(primary) if primary else ""  # older primaries' own checks raise the same alert
     yield Finding(Kind.VOLUME_BACKUP, WARNING, name, text, remedy, alert_subject=alert_subject)

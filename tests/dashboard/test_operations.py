@@ -113,6 +113,23 @@ def test_unreadable_backup_leaves_the_service_running_with_its_data(page: Page, 
     assert shoal(shoald, "exec", "shop_db", "cat", "/data/note") == "current"
 
 
+def test_backup_that_may_not_fit_needs_a_second_confirmation(page: Page, shoald: Daemon) -> None:
+    page.route("**/restore/plan", lambda route: route.fulfill(json={"Warnings": ["the backup may not fit"]}))
+    open_oldest_backup(page)
+    page.get_by_label("Restore into a new volume").check()
+    page.get_by_role("dialog").get_by_label("Name").fill("large")
+    page.get_by_role("dialog").get_by_role("button", name="Restore").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Warning: the backup may not fit.")
+    assert "large" not in shoald.docker("volume", "ls", "-q")
+
+    page.get_by_label("Use the disk space that is reserved for applications").check()
+    with page.expect_request("**/volumes/restore") as sent:
+        button(page, "Restore anyway").click()
+    assert sent.value.post_data_json["UseReserve"]
+    expect(page.get_by_text("Restored large.")).to_be_visible()
+    shoald.docker("volume", "rm", "large")
+
+
 def test_restore_into_a_new_volume_stops_nothing(page: Page, shoald: Daemon) -> None:
     expect_stack_running(page)
     container = running_container(shoald, "shop_db")

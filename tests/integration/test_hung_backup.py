@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any, cast
 
@@ -32,6 +33,7 @@ class HangingRestServer:
         self.files: dict[str, bytes] = {}
         self.is_holding = False
         self.has_held = False
+        self.holds_all_data = False
         self.overlapping_runs = 0
 
     def list(self, directory: str) -> list[str]:
@@ -43,7 +45,7 @@ class HangingRestServer:
         if request.method == "POST":
             await self._receive(path, await request.read())
         elif request.method == "DELETE":
-            del self.files[path]
+            self.files.pop(path, None)
         elif path.endswith("/"):
             return web.json_response([name.removeprefix(path) for name in self.list(path)])
         elif path in self.files:
@@ -53,7 +55,7 @@ class HangingRestServer:
         return web.Response()
 
     async def _receive(self, path: str, body: bytes) -> None:
-        if path.startswith("/data/") and not self.has_held:
+        if path.startswith("/data/") and (self.holds_all_data or not self.has_held):
             self.has_held = self.is_holding = True
             try:
                 await asyncio.Future()
@@ -122,4 +124,24 @@ async def test_backup_with_an_unanswered_upload_is_canceled_and_repeated(
     assert len(server.list("/snapshots/")) == 1
     assert (server.list("/locks/"), server.overlapping_runs) == ([], 0)
     assert not [*volumes.replicas_dir.parent.glob(".backup-*")]
+    await volumes.close()
+
+
+async def test_progress_of_an_unanswered_upload_stays_low(server: HangingRestServer, tmp_path: Path) -> None:
+    settings = DaemonSettings(root=tmp_path / "root", state=tmp_path / "state")
+    volumes = LocalVolumeStore(settings, EventBus())
+    await volumes.load_and_recover()
+    Path((await volumes.create("data")).mountpoint, "rows").write_bytes(os.urandom(400_000))
+    backups = create_backup_operations(settings, volumes, cast(Any, None), "a")
+
+    server.holds_all_data = True
+    percents = []
+    backup = backups.back_up("data", Target(name="offsite", repository=server.url, key="k"))
+    async with asyncio.timeout(BACKUP_TIMEOUT), aclosing(backup) as messages:
+        async for _ in messages:
+            if server.is_holding:
+                percents.append(backups.in_progress["data"].percent)
+            if len(percents) == 4:
+                break
+    assert percents[-1] == 0
     await volumes.close()

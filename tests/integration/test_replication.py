@@ -678,6 +678,30 @@ async def test_status_of_a_hung_backup_on_a_replica_is_no_progress(
     await eventually(stopped.is_set)
 
 
+@pytest.mark.parametrize("is_copy", [False, True], ids=["own repository", "copy of the repository"])
+async def test_scheduled_backup_to_an_unshared_directory_lands_on_the_primary(
+    testbed: ReplicationTestbed, is_copy: bool
+) -> None:
+    node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
+    Path((await node_a.volumes.create("data")).mountpoint, "file").write_bytes(b"rows")
+    target = Target(name="disk", repository=str(testbed.directory / "disk-a"), key="k")
+    other = Target(name="disk", repository=str(testbed.directory / "disk-b"), key="k")
+    node_a.backups.targets.assigned = {"disk": target}
+    node_b.backups.targets.assigned = {"disk": other}
+    await node_a.backups.ensure_repository(target)
+    if is_copy:
+        shutil.copytree(target.repository, other.repository)
+    else:
+        await node_b.backups.ensure_repository(other)
+    testbed.set_placement("data", "a", "b")
+    await eventually(lambda: node_b.replicator.volume_states()["data"].epoch == 1)
+
+    results = [message async for message in node_a.backups.back_up("data", target, tag="cluster-1") if "aux" in message]
+    (snapshot,) = await node_a.backups.list_snapshots(target)
+    assert [snapshot.id.startswith(result["aux"]["ID"]) for result in results] == [True]
+    assert is_copy or not await node_b.backups.list_snapshots(other)
+
+
 async def test_scheduled_backup_runs_on_replica_node(testbed: ReplicationTestbed) -> None:
     node_a, node_b = await testbed.add_node("a"), await testbed.add_node("b")
     data = Path((await node_a.volumes.create("data")).mountpoint)

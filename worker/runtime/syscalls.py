@@ -30,11 +30,16 @@ _CLOEXEC, _FSCONFIG_CMD_CREATE = 1, 6  # for fsopen, fsmount and fsconfig
 _CLONE_TREE, _MOUNT_ATTR_IDMAP, _CLONE_NEWUSER = 1, 0x100000, 0x10000000
 _CAPABILITY_VERSION_3 = 0x20080522  # for capget(2)
 _PR_SET_PDEATHSIG = 1
+_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER = 22, 2
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class _OpenHow(ctypes.Structure):
     _fields_ = (("flags", ctypes.c_uint64), ("mode", ctypes.c_uint64), ("resolve", ctypes.c_uint64))
+
+
+class _FilterProgram(ctypes.Structure):
+    _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
 class _MountAttributes(ctypes.Structure):
@@ -248,6 +253,12 @@ def enter_mount_namespace(namespace: str) -> None:
 def die_with_parent(signal: int) -> None:
     """Have the kernel send `signal` to this process when the thread that started it exits."""
     _check_errno(_libc.prctl(_PR_SET_PDEATHSIG, signal, 0, 0, 0), "")
+
+
+def install_seccomp_filter(instructions: list[bytes]) -> None:
+    """Apply a classic BPF program to the system calls of this thread and its children. This needs CAP_SYS_ADMIN."""
+    program = _FilterProgram(len(instructions), b"".join(instructions))
+    _check_errno(_libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, ctypes.byref(program), 0, 0), "")
 
 
 def dup_from_process(pid: int, fd: int) -> int:

@@ -10,9 +10,10 @@ import click
 import msgspec
 from msgspec.structs import replace
 
-from cli.api.errors import CliError
+from cli.api.errors import ApiError, CliError
 from cli.commands.cluster.backup import DATA_PATH_OPTION, LISTEN_OPTION, read_passphrases
 from cli.commands.volume.backup import read_backup_key_file
+from cli.commands.volume.restore_warnings import print_warning, use_reserve_option
 from cli.escape import escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import force_option
@@ -70,6 +71,7 @@ Services start with their real secrets, and can reach whatever this machine can 
 @click.option(
     "--backup-id", default="", metavar="ID", help="Copy of the cluster to recover, if it was recovered before"
 )
+@use_reserve_option
 @force_option
 @LISTEN_OPTION
 @click.option("--advertise-addr", default="", help="Address advertised to other nodes")
@@ -105,7 +107,7 @@ def recover(
     should_prompt = is_interactive() and not (force or request.dry_run)
     # An older daemon ignores these flags, which must be detected before it changes anything.
     needs_plan = should_prompt or (_uses_backup_ids(request) and not request.dry_run)
-    if needs_plan and not _send_request(session, replace(request, dry_run=True), show_summary=True):
+    if needs_plan and not _send_request(session, replace(request, dry_run=True), show_summary=True, is_preview=True):
         return
     if should_prompt:
         confirm(
@@ -122,8 +124,13 @@ def _uses_backup_ids(request: RecoverRequest) -> bool:
     return request.rehearse or bool(request.backup_id)
 
 
-def _send_request(session: CliSession, request: RecoverRequest, *, show_summary: bool) -> bool:
-    """Send the request and print its progress. Return whether there was anything to recover."""
+def _send_request(
+    session: CliSession, request: RecoverRequest, *, show_summary: bool, is_preview: bool = False
+) -> bool:
+    """Send the request and print its progress. Return whether there was anything to recover.
+
+    `is_preview` marks the dry run before a recovery, which continues although the data may not fit.
+    """
     summaries: list[RecoverySummary] = []
 
     def extract_summary(messages: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
@@ -135,11 +142,16 @@ def _send_request(session: CliSession, request: RecoverRequest, *, show_summary:
                 if show_summary:
                     _print_summary(summaries[0])
                     print(_REHEARSAL_NOTICE if request.rehearse else _RECOVERY_NOTICE, flush=True)
+                    print_warning(summaries[0].space_warning)
             yield message
 
     body = msgspec.json.encode(request)
     with session.client.stream("POST", RECOVER_PATH, body=body, content_type="application/json") as response:
-        print_progress_messages(extract_summary(response.iter_json()))
+        try:
+            print_progress_messages(extract_summary(response.iter_json()))
+        except ApiError:
+            if not (is_preview and summaries and summaries[0].space_warning):
+                raise
     return bool(summaries)
 
 

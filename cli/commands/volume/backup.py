@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +13,7 @@ import click
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.volume.in_place import cancel_restore, follow_restore, restore_in_place
+from cli.commands.volume.restore_warnings import confirm_restore, print_warning, use_reserve_option
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_progress_option, quiet_option
@@ -22,9 +23,11 @@ from cli.session import CliSession
 from cli.show.files import read_input_text
 from cli.show.listing import ColumnsOf, print_list, raw_fields
 from cli.show.progress import print_progress_messages
+from cli.show.prompt import confirm, is_interactive
 from cli.show.tasks import IdToNameResolver
 from cli.show.units import format_timestamp_age
 from cli.stack.confirm.announce import announce_remote_target
+from common.reasons import SKIPPED_FOR_SPACE
 from common.specs.inner_volumes import describe_missed_paths
 
 if TYPE_CHECKING:
@@ -68,7 +71,12 @@ def resolve_backed_up_volume(session: CliSession, source: dict[str, str], name: 
 
 
 def _post_with_progress(
-    session: CliSession, action: str, request: dict[str, Any], *, quiet: bool = False
+    session: CliSession,
+    action: str,
+    request: dict[str, Any],
+    *,
+    quiet: bool = False,
+    on_warning: Callable[[str], None] = print_warning,
 ) -> dict[str, Any]:
     """Send a request, print its progress, and return the result in its `aux` messages."""
 
@@ -76,6 +84,8 @@ def _post_with_progress(
 
     def collect_result(message: dict[str, Any]) -> dict[str, Any]:
         result.update(message.get("aux") or {})
+        if warning := message.get("warning"):
+            on_warning(warning)
         return message
 
     with session.client.stream(
@@ -236,6 +246,7 @@ def resolve_backup_node_id(session: CliSession, name: str) -> str:
 @click.option(
     "--on", default="", metavar="NODE", help="Node to create the volume on (default: the node that holds the original)"
 )
+@use_reserve_option
 @key_file_option
 @no_progress_option
 @name_argument("VOLUME", "volume")
@@ -253,6 +264,7 @@ def restore(
     snapshot: str,
     node: str,
     on: str,
+    use_reserve: bool,
     key_file: str,
     quiet: bool,
 ) -> None:
@@ -260,7 +272,7 @@ def restore(
 
     The cluster finishes an in-place restore even if this command is interrupted.
     """
-    if (wait or cancel) and any((in_place, target, to, set_aside, at, snapshot, node, on, key_file)):
+    if (wait or cancel) and any((in_place, target, to, set_aside, at, snapshot, node, on, use_reserve, key_file)):
         raise click.UsageError("--wait and --cancel apply to a restore that has begun, and take no other options")
     if in_place and to:
         raise click.UsageError("--in-place and --to are mutually exclusive")
@@ -285,8 +297,14 @@ def restore(
         "SetAside": set_aside,
         **source,
     }
+    if use_reserve:
+        request["UseReserve"] = True
+
+    is_confirmed = confirm_restore(session.client, request)
     if in_place:
-        restore_in_place(session.client, request, quiet=quiet)
+        restore_in_place(session.client, request, quiet=quiet, is_confirmed=is_confirmed)
+    elif is_confirmed:
+        _post_with_progress(session, "restore", request, quiet=quiet, on_warning=lambda _: None)
     else:
         _post_with_progress(session, "restore", request, quiet=quiet)
 
@@ -307,12 +325,20 @@ def restore(
     help="Restore the newest backup of VOLUME, or of every volume, to a temporary directory and verify it",
 )
 @click.option("--on", default="", metavar="NODE", help="Node to run on (default: this node)")
+@use_reserve_option
 @key_file_option
 @name_argument("TARGET", "target")
 @click.argument("volume", required=False, default="", metavar="[VOLUME]", shell_complete=complete_argument)
 @click.pass_obj
 def check(
-    session: CliSession, target: str, volume: str, read_data: bool, restore: bool, on: str, key_file: str
+    session: CliSession,
+    target: str,
+    volume: str,
+    read_data: bool,
+    restore: bool,
+    on: str,
+    use_reserve: bool,
+    key_file: str,
 ) -> None:
     """Fails if any data is missing or corrupt. Never changes a volume."""
     if volume and not restore:
@@ -320,10 +346,26 @@ def check(
     source = {"Target": target, "On": on, **read_backup_key_file(key_file)}
     volume = resolve_backed_up_volume(session, source, volume)
     request = {**source, "Data": read_data}
-    result = _post_with_progress(
-        session, "check", {**request, "Restore": True, "Volume": volume} if restore else request
-    )
-    if restore and "Restored" not in result:
+    if not restore:
+        _post_with_progress(session, "check", request)
+        return
+
+    result = _test_restores(session, {**request, "Restore": True, "Volume": volume, "UseReserve": use_reserve})
+    if "Restored" not in result:
         raise CliError(
             "no backup was restored, because the node's version does not support --restore: upgrade the node"
         )
+
+
+def _test_restores(session: CliSession, request: dict[str, Any]) -> dict[str, Any]:
+    """On a terminal, skip the backups that may not fit, and ask before trying them too."""
+    if not is_interactive():
+        return _post_with_progress(session, "check", request)
+
+    try:
+        return _post_with_progress(session, "check", {**request, "RequireFit": True})
+    except ApiError as error:
+        if SKIPPED_FOR_SPACE not in error.reason:
+            raise
+        confirm(False, f"{error.reason}\nThe test can run again without skipping any backup.", "The test has failed.")
+    return _post_with_progress(session, "check", request)

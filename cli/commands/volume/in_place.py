@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from cli.api.client import DaemonClient
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import CLUSTER_PATH, object_path
+from cli.commands.volume.restore_warnings import print_warning
 from cli.escape import echo, escape_control_chars
 from cli.names.actions import POLL_INTERVAL, wait_until_started
 from cli.show.status_area import StatusLines
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 RESTORE_IN_PLACE_PATH = "/shoal/v1/volumes/restore/in-place"
 
 
-def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bool) -> None:
+def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bool, is_confirmed: bool = False) -> None:
     volume = request["Volume"]
     try:
         begun: RestoreStartedJson = client.post(RESTORE_IN_PLACE_PATH, request)
@@ -29,6 +30,9 @@ def restore_in_place(client: DaemonClient, request: dict[str, Any], *, quiet: bo
             "the daemon runs an older release without --in-place: upgrade it, or stop the services and use --rename-existing"
         ) from None
 
+    if not is_confirmed:
+        for warning in begun.get("Warnings", ()):
+            print_warning(warning)
     if not quiet:
         echo(f"Restoring volume {volume} from the backup taken at {begun['Time'][:19].replace('T', ' ')} UTC")
     follow_restore(client, volume, begun["ID"], quiet=quiet)

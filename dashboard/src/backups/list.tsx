@@ -55,18 +55,15 @@ function SnapshotTable({ target, volumes, only, includes = () => true, onRestore
   const [snapshots, setSnapshots] = useState<Snapshot[] | null>(null);
   const [error, setError] = useState("");
   const [selected, setSelected] = useState<Snapshot | null>(null);
-  // A directory can be a different repository on each node.
-  const primary = nodes.value.get(only?.HomeID ?? "");
-  const readingNode = target.Repository.startsWith("/") && primary?.state === "ready" ? primary.id : "";
   useEffect(() => {
     let isCurrent = true;
     setError("");
-    fetchSnapshots(target.Name, only?.Name ?? "", readingNode).then(
+    fetchSnapshots(target.Name, only?.Name ?? "").then(
       (fetched) => isCurrent && setSnapshots(fetched),
       (error: Error) => isCurrent && setError(error.message),
     );
     return () => void (isCurrent = false);
-  }, [target.Name, only?.Name, only?.BackedUp, readingNode]);
+  }, [target.Name, only?.Name, only?.BackedUp]);
 
   if (error) return <EmptyState title={`Cannot list the backups in ${target.Name}`}>{error}</EmptyState>;
   if (!snapshots) return <Loading />;

@@ -24,6 +24,7 @@ export interface RestoreRequest {
   At: string;
   To: string;
   On: string; // "" for the node that has the volume
+  UseReserve?: boolean;
 }
 
 interface RestoreStatus {
@@ -32,16 +33,26 @@ interface RestoreStatus {
 }
 
 /** Returns the backups of one volume, or of all if `Volume` is "", newest first. */
-export async function fetchSnapshots(Target: string, Volume: string, On: string): Promise<Snapshot[]> {
-  const snapshots = await sendJson<Snapshot[]>("POST", `${BACKUPS_PATH}/snapshots`, { Target, Volume, On });
+export async function fetchSnapshots(Target: string, Volume: string): Promise<Snapshot[]> {
+  const snapshots = await sendJson<Snapshot[]>("POST", `${BACKUPS_PATH}/snapshots`, { Target, Volume });
   return snapshots.reverse();
+}
+
+/** Returns what the user should know before a restore. If this request fails, the restore reports the cause. */
+export async function fetchRestoreWarnings(request: RestoreRequest): Promise<string[]> {
+  const plan = await sendJson<{ Warnings?: string[] }>("POST", `${BACKUPS_PATH}/restore/plan`, request).catch(
+    () => null,
+  );
+  return plan?.Warnings ?? [];
 }
 
 export async function restoreAsNewVolume(request: RestoreRequest, report: ReportProgress): Promise<void> {
   report("Reading the backup.");
-  await postWithProgress(`${BACKUPS_PATH}/restore`, request, (message) => report(`${formatProgress(message)}.`)).catch(
-    (error: Error) => failRestore(request, error.message),
-  );
+  await postWithProgress(
+    `${BACKUPS_PATH}/restore`,
+    request,
+    (message) => message.status && report(`${formatProgress(message)}.`),
+  ).catch((error: Error) => failRestore(request, error.message));
 }
 
 /** Follows a restore for which the managers stop and restart the volume's services. It continues if the tab closes. */

@@ -1,4 +1,4 @@
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { nodes, services } from "../live";
 import type { Service } from "../state";
 import { Dialog } from "../ui/dialog";
@@ -6,7 +6,7 @@ import { Form } from "../ui/form";
 import { AbsoluteTime } from "../ui/time";
 import { runWithProgress } from "../ui/toast";
 import { type Volume, primaryState, toUnixSeconds } from "../volumes/cluster";
-import { type Snapshot, restoreAsNewVolume, restoreInPlace } from "./requests";
+import { type Snapshot, fetchRestoreWarnings, restoreAsNewVolume, restoreInPlace } from "./requests";
 
 interface Props {
   snapshot: Snapshot;
@@ -60,24 +60,42 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
   const [chosenNode, setChosenNode] = useState(readyNodes.find(({ id }) => id === snapshot.Node)?.id ?? "");
   const volumeNode = volume ? findVolumeNode(volume) : "";
   const replaces = volume !== undefined && !isCopy;
+  const name = replaces ? snapshot.Volume : newName;
+  const request = {
+    Volume: snapshot.Volume,
+    Target: target,
+    At: `snapshot:${snapshot.ID}`,
+    To: name,
+    On: volumeNode ? "" : chosenNode,
+  };
+  const [checked, setChecked] = useState({ request: "", warnings: [] as string[] });
+  const warnings = checked.request === JSON.stringify(request) ? checked.warnings : [];
+  const [usesReserve, setUsesReserve] = useState(false);
+  const isOpen = useRef(true);
+  useEffect(() => () => void (isOpen.current = false), []);
 
   const submit = async (): Promise<void> => {
-    const name = replaces ? snapshot.Volume : newName;
-    const request = {
-      Volume: snapshot.Volume,
-      Target: target,
-      At: `snapshot:${snapshot.ID}`,
-      To: name,
-      On: volumeNode ? "" : chosenNode,
-    };
+    if (warnings.length === 0) {
+      const found = await fetchRestoreWarnings(request);
+      setChecked({ request: JSON.stringify(request), warnings: found });
+      if (found.length > 0 || !isOpen.current) return;
+    }
+
+    const confirmed = warnings.length > 0 && usesReserve ? { ...request, UseReserve: true } : request;
     const restore = replaces ? restoreInPlace : restoreAsNewVolume;
     onClose();
-    await runWithProgress(`Restoring ${name}.`, (report) => restore(request, report), `Restored ${name}.`);
+    await runWithProgress(`Restoring ${name}.`, (report) => restore(confirmed, report), `Restored ${name}.`);
     onRestored();
   };
+  const action = replaces ? "Replace data" : "Restore";
   return (
     <Dialog title={`Restore ${snapshot.Volume}?`} onClose={onClose}>
-      <Form action={replaces ? "Replace data" : "Restore"} danger={replaces} submit={submit} onCancel={onClose}>
+      <Form
+        action={warnings.length > 0 ? `${action} anyway` : action}
+        danger={replaces}
+        submit={submit}
+        onCancel={onClose}
+      >
         <p>
           Backup {snapshot.ID.slice(0, 8)} in {target} was taken on <AbsoluteTime time={toUnixSeconds(snapshot.Time)} />
           .{snapshot.Tags.includes("empty") && <strong> It contains no files.</strong>}
@@ -114,6 +132,21 @@ export function RestoreDialog({ snapshot, target, volume, onClose, onRestored }:
                 </option>
               ))}
             </select>
+          </label>
+        )}
+        {warnings.map((warning) => (
+          <p key={warning} role="alert">
+            <strong>Warning:</strong> {warning}.
+          </p>
+        ))}
+        {warnings.some((warning) => warning.includes("may not fit")) && (
+          <label class="inline">
+            <input
+              type="checkbox"
+              checked={usesReserve}
+              onChange={(event) => setUsesReserve(event.currentTarget.checked)}
+            />
+            Use the disk space that is reserved for applications
           </label>
         )}
       </Form>

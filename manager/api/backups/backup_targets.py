@@ -11,7 +11,7 @@ from common.api import http
 from common.errors import Conflict, NotFound
 from common.masking import mask_credentials
 from common.model import BackupTarget, Cluster, Node, Target, VolumePlacement
-from common.model.feature_gates import REPOSITORY_REPORTS
+from common.model.feature_gates import REPOSITORY_REPORTS, RESTORE_RESERVE
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
@@ -23,10 +23,12 @@ from common.protocol.backup_api import (
     ExpectedBackups,
     RestoredVolume,
     ScheduledVolume,
+    VolumeHolder,
 )
 from manager.api.base import Endpoints
 from manager.api.services.locate import node_location_fields
 from manager.recovery.backup.schedule import describe_cluster_backup_problem
+from manager.state.backups.backup_holders import list_backup_holders
 from manager.state.backups.backup_repositories import check_repository_change
 from manager.state.backups.backup_targets import (
     find_backup_target,
@@ -42,7 +44,7 @@ from manager.state.volumes.volume_lineage import choose_volume_data
 from manager.state.volumes.volume_losses import mark_losses_restored
 from manager.state.volumes.volumes import describe_nodes, find_volume_placement, is_node_ready
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.version_skew import check_managers_support
+from manager.validation.version_skew import check_managers_support, find_outdated_manager
 
 MAX_BACKUP_TARGETS = 50
 
@@ -138,8 +140,26 @@ class BackupTargetsApi(Endpoints):
                 node=NodeLocation(**node_location_fields(self._context, node)) if node else None,
                 target=unseal_backup_target(view, self._context.vault.unseal, target) if target else None,
                 target_name=target_name,
+                holders=self._locate_holders(view, placement, target_name) if placement else [],
+                lineage=placement.lineage if placement else "",
+                supports_use_reserve=bool(body.restored) and not find_outdated_manager(view, RESTORE_RESERVE),
             )
         )
+
+    def _locate_holders(self, view: StoreView, placement: VolumePlacement, target: str) -> Sequence[VolumeHolder]:
+        holders = []
+        for id, backed_up_at in list_backup_holders(placement, target).items():
+            node = view.get(Node, id)
+            fields = node_location_fields(self._context, node) if node else {"node_id": id, "host": id[:12]}
+            holders.append(
+                VolumeHolder(
+                    node=NodeLocation(**fields),
+                    backed_up_at=backed_up_at,
+                    is_primary=id == placement.primary,
+                    is_removed=node is None,
+                )
+            )
+        return holders
 
     async def record_restore(self, request: web.Request) -> web.Response:
         """Make the restoring node the volume's primary. The old primary sets its own data aside when it comes back online."""

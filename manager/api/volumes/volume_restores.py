@@ -43,6 +43,7 @@ class VolumeRestoresApi(Endpoints):
             taken_at=body.taken_at,
             state=STOPPING,
             sealed_target=sealed,
+            use_reserve=body.use_reserve,
         )
 
         def build(view: StoreView) -> tuple[Sequence[Change], str]:

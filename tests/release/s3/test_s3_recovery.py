@@ -94,6 +94,7 @@ def _check_errors_change_nothing(reader: Reader, host: Host, recover: str, stora
     assert "it has a passphrase" in fail(recover.removesuffix("--passphrase-file passphrase"))
     assert "reachable" in fail(recover.replace(f"{storage.ip}:8333", f"{storage.ip}:8334"))
     host.fill(leave=80 << 20)
+    assert "not enough disk space" in fail(f"{recover} --dry-run")
     assert "not enough disk space" in fail(recover)
     host.unfill()
     assert "Data to restore" in reader.run(f"{recover} --dry-run", host)

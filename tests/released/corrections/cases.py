@@ -16,6 +16,7 @@ from tests.released.corrections.removed_nodes import (
     remove_node_with_image,
     remove_node_with_project_files,
 )
+from tests.released.corrections.restores import list_backups_after_move, restore_into_reserve
 from tests.released.corrections.silent_nodes import cut_off_scheduled_run, cut_off_site, report_dead_workers
 from tests.released.freeze import DIRECTORY
 from tests.released.node import Node
@@ -80,5 +81,9 @@ CORRECTIONS = {
     "production-keys": Correction("Production's keys on a laptop", "problem", "working", is_development=True),
     "host-process": Correction("Ports of host processes", "fails", "listens", scenario=restart_host_process),
     "ipv6-client": Correction("Relayed clients", "neighbor", "outside", scenario=connect_over_ipv6),
+    "full-restore": Correction("Restores and the reserve", "filled", "stopped", scenario=restore_into_reserve),
+    "moved-backups": Correction(
+        "Backups in a directory", "missing", "listed", scenario=list_backups_after_move, workers=1
+    ),
     "dead-workers": Correction("Unreachable tasks", "working", "problem", scenario=report_dead_workers, workers=2),
 }

@@ -483,6 +483,7 @@ API: dict[str, Any] = {
     "volume backup request": worker.api.backups.backups.BackupRequest,
     "volume snapshots request": worker.api.backups.backups.ListBackupSnapshotsRequest,
     "volume snapshot": worker.storage.backups.snapshots.BackupSnapshot,
+    "volume restore plan": worker.storage.backups.snapshots.RestorePlan,
     "volume restore request": worker.api.backups.backups.RestoreVolumeRequest,
     "backup files request": worker.api.backups.backup_files.BackupFilesRequest,
     "backup download head": worker.storage.backups.files.BackupDownload,

@@ -222,6 +222,7 @@ class TaskVolumes:
             backed_up_at=backed_up,
             backup_started_at=backup.backup_started_at,
             backup_percent=backup.backup_percent,
+            backup_waits_for=backup.backup_waits_for,
             accepted_timeout_change=self._get_accepted_timeout_changes().get(name, EPOCH),
             promise_seconds=promise_seconds if state.taken_at != EPOCH else 0,
         )

@@ -16,7 +16,7 @@ from common.model.base import EngineSpec
 from worker.api.images.registries import stream_json_messages
 from worker.storage.backups.operations import BackupOperations, TargetRef
 from worker.storage.backups.repository import ProgressMessages
-from worker.storage.backups.snapshots import BackupSnapshot
+from worker.storage.backups.snapshots import RestorePlan
 
 VOLUMES_PATH = "/shoal/v1/volumes"
 
@@ -54,6 +54,7 @@ class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
 
     `to` is the new volume's name, if different. `at` is a time, formatted like `since` for logs, or `snapshot:ID`. `node` is a
     node ID prefix that limits the choice to that node's snapshots. `set_aside` renames any existing volume with the new volume's name.
+    `use_reserve` lets the restore use the disk space that is reserved for applications.
 
     The leader sets `operation` to the ID of an in-place restore, which is carried out only once. With `canceled`, the request
     fails unless that has already happened.
@@ -66,6 +67,11 @@ class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
     set_aside: bool = False
     operation: str = ""
     canceled: bool = False
+    use_reserve: bool = False
+
+    @property
+    def keeps_name(self) -> bool:
+        return self.to in ("", self.volume)
 
     def format_command(self) -> str:
         """Return the equivalent command line, without the flags that select a snapshot."""
@@ -77,11 +83,16 @@ class RestoreVolumeRequest(BackupRequestBase, frozen=True, kw_only=True):
 
 
 class CheckBackupRepoRequest(BackupRequestBase, frozen=True, kw_only=True):
-    """Requests a repository check. `data` also reads all data. `restore` tests the newest backup of `volume`, or of every volume."""
+    """Requests a repository check. `data` also reads all data. `restore` tests the newest backup of `volume`, or of every volume.
+
+    With `require_fit`, a backup that may not fit on the disk is skipped, and counts as failed.
+    """
 
     data: bool = False
     restore: bool = False
     volume: str = ""
+    use_reserve: bool = False
+    require_fit: bool = False
 
 
 class BackupExecutor(Protocol):
@@ -91,8 +102,8 @@ class BackupExecutor(Protocol):
 
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages: ...
 
-    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
-        """Return the snapshot that an in-place restore would use, without changing anything."""
+    async def plan_restore(self, request: RestoreVolumeRequest) -> RestorePlan:
+        """Return the snapshot that a restore would use, without changing anything."""
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages: ...
 
@@ -111,7 +122,12 @@ class LocalBackupExecutor:
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         if request.operation:
             return self._backups.restore_once(
-                request.operation, request.volume, request.resolved_target, request.at, canceled=request.canceled
+                request.operation,
+                request.volume,
+                request.resolved_target,
+                request.at,
+                canceled=request.canceled,
+                use_reserve=request.use_reserve,
             )
         return self._backups.restore(
             request.volume,
@@ -122,17 +138,33 @@ class LocalBackupExecutor:
             key=request.key,
             set_aside=request.set_aside,
             command=request.format_command(),
+            use_reserve=request.use_reserve,
         )
 
-    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
-        command = f"{request.format_command()} --in-place"
-        return await self._backups.plan_restore_in_place(
-            request.volume, request.resolved_target, at=request.at, node=request.node, key=request.key, command=command
+    async def plan_restore(self, request: RestoreVolumeRequest) -> RestorePlan:
+        command = request.format_command()
+        if request.keeps_name:
+            command += " --in-place"
+        return await self._backups.plan_restore(
+            request.volume,
+            request.resolved_target,
+            to=request.to,
+            at=request.at,
+            node=request.node,
+            key=request.key,
+            command=command,
+            use_reserve=request.use_reserve,
         )
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
         return self._backups.check_repository(
-            request.resolved_target, data=request.data, restore=request.restore, volume=request.volume, key=request.key
+            request.resolved_target,
+            data=request.data,
+            restore=request.restore,
+            volume=request.volume,
+            key=request.key,
+            use_reserve=request.use_reserve,
+            require_fit=request.require_fit,
         )
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:

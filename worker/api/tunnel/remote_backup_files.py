@@ -27,14 +27,14 @@ class BackupFilesRouter:
     router: BackupRouter
 
     async def list_files(self, request: BackupFilesRequest) -> ProgressMessages:
-        node, request = await self.router.locate_backup(request, request.volume)
+        node, request = await self.router.locate_backup(request)
         messages = self._list_remotely(node, request) if node else self.local.list_files(request)
         async with aclosing(messages):
             async for message in messages:
                 yield message
 
     async def download(self, request: BackupFilesRequest) -> DownloadFrames:
-        node, request = await self.router.locate_backup(request, request.volume)
+        node, request = await self.router.locate_backup(request)
         frames = self._download_remotely(node, request) if node else self.local.download(request)
         async with aclosing(frames):
             async for frame in frames:

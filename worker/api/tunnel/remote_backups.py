@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from aiohttp import web
@@ -15,7 +16,8 @@ from msgspec.structs import replace
 from common.api import http
 from common.api.response_values import timestamp_json
 from common.compose.names import STACK_LABEL
-from common.errors import Forbidden, InvalidArgument, ShoalError, Unavailable
+from common.errors import Conflict, Forbidden, InvalidArgument, NotFound, ShoalError, Unavailable
+from common.masking import mask_credentials
 from common.net.tunnel_api import NodeLocation
 from common.protocol.backup_api import (
     BACKUP_SITE_PATH,
@@ -29,9 +31,11 @@ from common.protocol.backup_api import (
     ExpectedBackups,
     RestoredVolume,
     ScheduledVolume,
+    VolumeHolder,
 )
 from common.responses.backups import RestoreIdJson, RestoreStartedJson
 from common.settings import DaemonSettings
+from worker.api.backups.backup_files import BackupFilesRequest
 from worker.api.backups.backups import (
     VOLUMES_PATH,
     BackupRequest,
@@ -46,15 +50,33 @@ from worker.api.tunnel.remote_post import post_to_node
 from worker.engine.container.container import TASK_LABEL
 from worker.engine.containers import ContainerManager
 from worker.membership.manager_api import LocalManagerClient
+from worker.storage.backups.directories import (
+    MissedBackup,
+    NodeBackups,
+    describe_missed_backup,
+    find_missed_backup,
+    merge_snapshots,
+)
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repository import ProgressMessages
 from worker.storage.backups.restore_check import describe_missing_backup
 from worker.storage.backups.scheduler import BackupScheduler
-from worker.storage.backups.snapshots import BackupSnapshot
+from worker.storage.backups.selection import parse_restore_point
+from worker.storage.backups.snapshots import BackupSnapshot, RestorePlan
 from worker.storage.backups.targets import BackupTargetStore
 from worker.volumes.local import LocalVolumeStore
 
 R = TypeVar("R", bound=BackupRequestBase)
+OTHER_NODE_TIMEOUT = 60.0  # seconds for another node to list the backups in its directory
+
+
+class _RoutedRestore(NamedTuple):
+    """Holds a restore's node (None for this one) and its request with the target's credentials."""
+
+    node: NodeLocation | None
+    request: RestoreVolumeRequest
+    site: BackupSite
+    warnings: Sequence[str] = ()
 
 
 @dataclass(eq=False)
@@ -74,46 +96,133 @@ class BackupRouter:
     async def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         """Restore a volume and report it to the manager. If the volume's primary was lost, the restoring node becomes the primary."""
         name = request.to or request.volume
-        node, request = await self._choose_node(request, request.volume, restored=name)
+        node, request, _, warnings = await self._route_restore(request, strict=False)
         is_restored = False  # another node reports its failure in a message
         async with aclosing(
             self._run_remotely(node, "restore", request) if node else self.local.restore(request)
         ) as messages:
             async for message in messages:
+                for warning in warnings:  # only now, so that a refusal keeps its HTTP status
+                    yield {"warning": warning}
+                warnings = ()
                 is_restored = is_restored or message.get("status") == RESTORED_STATUS
                 yield message
         if is_restored and self.manager.has_local_manager:
             node_id = node.node_id if node else self.local_node_id()
             await self.manager.call("POST", RESTORED_VOLUME_PATH, RestoredVolume(volume=name, node_id=node_id))
 
-    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
-        return await self._plan_restore_on(
-            *await self._choose_node(request, request.volume, strict=True, restored=request.volume)
-        )
+    async def plan_restore(self, request: RestoreVolumeRequest) -> RestorePlan:
+        return await self._plan_routed_restore(await self._route_restore(request, strict=request.keeps_name))
 
-    async def _plan_restore_on(self, node: NodeLocation | None, request: RestoreVolumeRequest) -> BackupSnapshot:
-        if node is None:
-            return await self.local.plan_restore(request)
-        async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/restore/plan", request)) as lines:
-            return msgspec.json.decode(b"".join([line async for line in lines]), type=BackupSnapshot)
+    async def _plan_routed_restore(self, routed: _RoutedRestore) -> RestorePlan:
+        if routed.node is None:
+            plan = await self.local.plan_restore(routed.request)
+        else:
+            posting = post_to_node(self.pool, routed.node, f"{VOLUMES_PATH}/restore/plan", routed.request)
+            async with aclosing(posting) as lines:
+                plan = msgspec.json.decode(b"".join([line async for line in lines]), type=RestorePlan)
+        return replace(plan, warnings=[*routed.warnings, *plan.warnings])
+
+    async def _route_restore(self, request: RestoreVolumeRequest, *, strict: bool) -> _RoutedRestore:
+        """Choose a restore's node. Raises NotFound if only a node that cannot run it has the backup."""
+        site = await self._find_site(request, request.volume, strict=strict, restored=request.to or request.volume)
+        node, request = self._apply_site(request, site)
+        missed = None if request.operation else await self._find_missed_backup(node, request, site)
+        if missed is None:
+            return _RoutedRestore(node, request, site)
+
+        holder = missed.holder.node
+        if missed.is_only_match and missed.snapshot_id and not (request.keeps_name or request.on):
+            notice = f"only node {holder.host} has this backup, so volume {request.to} is created there"
+            return _RoutedRestore(*self._apply_site(request, replace(site, node=holder)), site, [notice])
+
+        has_ready_primary = any(other.is_primary and other.node.address for other in site.holders)
+        problem = describe_missed_backup(
+            missed,
+            request.volume,
+            mask_credentials(request.target),
+            replaces_primary=request.keeps_name and has_ready_primary,
+        )
+        if missed.is_only_match:
+            raise NotFound(f"no matching snapshot of volume {request.volume}: {problem}", ("volume", request.volume))
+        return _RoutedRestore(node, request, site, [problem])
+
+    async def _find_missed_backup(
+        self, node: NodeLocation | None, request: RestoreVolumeRequest | BackupFilesRequest, site: BackupSite
+    ) -> MissedBackup | None:
+        """Return a backup in another node's directory that a restore on `node` would miss."""
+        holders = self._list_other_holders(node, request, site)
+        if not holders:
+            return None
+
+        origins = (node.node_id if node else self.local_node_id(), self.scheduler.backups.cluster_tag)
+        query = parse_restore_point(request.at)._replace(node=request.node, lineage=site.lineage, origins=origins)
+        listing = ListBackupSnapshotsRequest(
+            target=request.target, key=request.key, full_target=request.full_target, volume=request.volume
+        )
+        own = await self._list_directory(node, listing)
+        return find_missed_backup(own, await self._list_directories(holders, listing), query)
+
+    def _list_other_holders(
+        self, node: NodeLocation | None, request: BackupRequestBase, site: BackupSite
+    ) -> list[VolumeHolder]:
+        """Return the nodes other than `node` that may have their own repository for the request's target."""
+        node_id = node.node_id if node else self.local_node_id()
+        holders = [holder for holder in site.holders if holder.node.node_id != node_id]
+        if holders and (request.full_target or self.targets.find(request.target)).directory:
+            return holders
+        return []
+
+    async def _list_directories(
+        self, holders: Sequence[VolumeHolder], request: ListBackupSnapshotsRequest
+    ) -> list[NodeBackups]:
+        async def list_holder(holder: VolumeHolder) -> NodeBackups:
+            if holder.node.address:
+                with suppress(ShoalError, TimeoutError):
+                    async with asyncio.timeout(OTHER_NODE_TIMEOUT):
+                        routed = self._apply_site(request, BackupSite(node=holder.node))
+                        return NodeBackups(holder, await self._list_directory(*routed))
+            return NodeBackups(holder, None)
+
+        return await asyncio.gather(*map(list_holder, holders))
+
+    async def _list_directory(
+        self, node: NodeLocation | None, request: ListBackupSnapshotsRequest
+    ) -> Sequence[BackupSnapshot]:
+        try:
+            return await self._list_snapshots_on(node, request)
+        except NotFound:  # the node has never saved a backup there
+            return []
 
     async def begin_restore_in_place(self, request: RestoreVolumeRequest) -> RestoreStartedJson:
         """Check that the volume's node can read the backup, before any service stops. Then hand the restore to the managers."""
         self.manager.require_local_manager()
-        if not request.volume or request.to not in ("", request.volume):
+        if not request.volume or not request.keeps_name:
             raise InvalidArgument("an in-place restore keeps the volume's name: set Volume, and omit To")
-        node, request = await self._choose_node(request, request.volume, strict=True, restored=request.volume)
-        snapshot = await self._plan_restore_on(node, request)
+        routed = await self._route_restore(request, strict=True)
+        if request.use_reserve and not routed.site.supports_use_reserve:
+            raise Conflict(
+                "a manager is unavailable, or runs an older release that would ignore --use-reserve: upgrade it first, or "
+                "stop the services and use --rename-existing"
+            )
+        snapshot = await self._plan_routed_restore(routed)
+        node = routed.node
+        request = routed.request
 
         target = request.full_target or self.targets.find(request.target)
         if request.key.strip() != target.key.strip():
             target = replace(target, key=request.key.strip() or target.key)
         node_id = node.node_id if node else self.local_node_id()
         body = BeginRestoreRequest(
-            volume=request.volume, node_id=node_id, snapshot=snapshot.id, target=target, taken_at=snapshot.time
+            volume=request.volume,
+            node_id=node_id,
+            snapshot=snapshot.id,
+            target=target,
+            taken_at=snapshot.time,
+            use_reserve=request.use_reserve,
         )
         begun: RestoreIdJson = msgspec.json.decode(await self.manager.call("POST", BEGIN_RESTORE_PATH, body))
-        return {"ID": begun["ID"], "Time": timestamp_json(snapshot.time)}
+        return {"ID": begun["ID"], "Time": timestamp_json(snapshot.time), "Warnings": snapshot.warnings}
 
     async def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:
         """Check a repository. A test restore also fails if a scheduled backup is missing or overdue."""
@@ -139,7 +248,7 @@ class BackupRouter:
             listing = ListBackupSnapshotsRequest(
                 target=request.target, key=request.key, on=request.on, volume=request.volume
             )
-            snapshots = msgspec.convert(await self.list_snapshots(listing), list[BackupSnapshot])
+            snapshots = await self._list_snapshots_on(*await self._choose_listing_node(listing))
             cluster_tag = self.scheduler.backups.cluster_tag
             problems += [describe_missing_backup(item, snapshots, cluster_tag, datetime.now(UTC)) for item in volumes]
         return sorted(filter(None, problems))
@@ -159,15 +268,48 @@ class BackupRouter:
         )
 
     async def list_snapshots(self, request: ListBackupSnapshotsRequest) -> Any:
-        node, request = await self._choose_node(request, request.volume if request.target.startswith("/") else "")
-        if node is None:
-            return await self.local.list_snapshots(request)
-        async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
-            return msgspec.json.decode(b"".join([line async for line in lines]))
+        """List a repository. For one volume in a directory, also list those of the other nodes that have held the volume."""
+        node, request = await self._choose_listing_node(request)
+        site = await self._find_site(request, request.volume) if request.volume and not request.on else BackupSite()
+        holders = self._list_other_holders(node, request, site)
+        if not holders:
+            return await self._list_snapshots_on(node, request)
 
-    async def locate_backup(self, request: R, volume: str) -> tuple[NodeLocation | None, R]:
-        """Return the node that reads a backup of `volume` (None for this one), and the request with the target's credentials."""
-        return await self._choose_node(request, volume)
+        others = await self._list_directories(holders, request)
+        if not any(other.snapshots for other in others):
+            return await self._list_snapshots_on(node, request)
+        return merge_snapshots(await self._list_directory(node, request), others)
+
+    async def _choose_listing_node(
+        self, request: ListBackupSnapshotsRequest
+    ) -> tuple[NodeLocation | None, ListBackupSnapshotsRequest]:
+        return await self._choose_node(request, request.volume if request.target.startswith("/") else "")
+
+    async def _list_snapshots_on(
+        self, node: NodeLocation | None, request: ListBackupSnapshotsRequest
+    ) -> list[BackupSnapshot]:
+        if node is None:
+            return [*await self.local.list_snapshots(request)]
+        async with aclosing(post_to_node(self.pool, node, f"{VOLUMES_PATH}/snapshots", request)) as lines:
+            return msgspec.json.decode(b"".join([line async for line in lines]), type=list[BackupSnapshot])
+
+    async def locate_backup(self, request: BackupFilesRequest) -> tuple[NodeLocation | None, BackupFilesRequest]:
+        """Return the node that reads a backup (None for this one), and the request with the target's credentials.
+
+        For a directory, that is the node that has the backup. Raises Conflict if that node cannot be read.
+        """
+        site = await self._find_site(request, request.volume)
+        node, request = self._apply_site(request, site)
+        missed = None if request.on else await self._find_missed_backup(node, request, site)
+        if missed is None:
+            return node, request
+        if not missed.snapshot_id:
+            raise Conflict(
+                f"the backup of volume {request.volume} that was taken at {timestamp_json(missed.time)} is in the directory of "
+                f"node {missed.holder.node.host}, which cannot be read. To read another node's backups, pass --on NODE",
+                ("volume", request.volume),
+            )
+        return self._apply_site(request, replace(site, node=missed.holder.node))
 
     async def _dispatch(
         self,
@@ -194,21 +336,29 @@ class BackupRouter:
         self, request: R, volume: str, *, strict: bool = False, restored: str = ""
     ) -> tuple[NodeLocation | None, R]:
         """Return the node to run on (None for this one) and the request with the target's credentials. Raises NotFound, Conflict."""
+        return self._apply_site(request, await self._find_site(request, volume, strict=strict, restored=restored))
+
+    async def _find_site(
+        self, request: BackupRequestBase, volume: str, *, strict: bool = False, restored: str = ""
+    ) -> BackupSite:
+        """Ask the managers where an operation runs. Without an answer, the site is empty, which selects this node."""
         if request.on:
             self.manager.require_local_manager()
         elif not self.manager.has_local_manager:
-            return None, request
+            return BackupSite()
         lookup = BackupSiteRequest(
             volume=volume, node=request.on, target=request.target, strict=strict, restored=restored
         )
         try:
-            site = msgspec.json.decode(
+            return msgspec.json.decode(
                 await self.manager.call("POST", BACKUP_SITE_PATH, lookup, wait=False), type=BackupSite
             )
         except Unavailable:
             if request.on:
                 raise
-            return None, request
+            return BackupSite()
+
+    def _apply_site(self, request: R, site: BackupSite) -> tuple[NodeLocation | None, R]:
         if site.target is not None:
             request = replace(request, target=site.target.name, full_target=site.target)
         elif site.target_name:
@@ -261,7 +411,7 @@ class PeerBackupHandler(LocalBackupExecutor):
     def restore(self, request: RestoreVolumeRequest) -> ProgressMessages:
         return super().restore(require_credentials(request))
 
-    async def plan_restore(self, request: RestoreVolumeRequest) -> BackupSnapshot:
+    async def plan_restore(self, request: RestoreVolumeRequest) -> RestorePlan:
         return await super().plan_restore(require_credentials(request))
 
     def check_repository(self, request: CheckBackupRepoRequest) -> ProgressMessages:

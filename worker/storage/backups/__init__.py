@@ -7,8 +7,8 @@ executes. restic needs a directory that does not change while it is read, and ge
 * Otherwise, the volume is copied to a local staging directory, with its writers frozen only for the final pass.
 
 restic runs in namespaces in which the host name is the node ID and the data is at /volumes/NAME. Repositories are standard, so
-restic alone can restore them. A restore always creates a new volume and never overwrites data. files.py streams single files
-out of a backup instead.
+restic alone can restore them. A restore always creates a new volume, never overwrites data, and stops before it reaches the
+disk's reserve (restore_space.py). files.py streams single files out of a backup instead.
 
 A repository is either external or hosted on cluster nodes. For a hosted one, restic talks to a loopback proxy that mirrors writes
 to all hosting nodes and reads from any of them. The first hosting node repairs nodes that missed writes. Only that node may

@@ -2,11 +2,15 @@
 
 The primary sends the request to the peer port. It passes only the target's name: restic runs as root with the target's
 environment, so the definition must come from the managers. restic reads a staging copy, so the replica keeps receiving syncs.
+
+A restore reads the primary's repository. A replica's node therefore saves to a directory only if both nodes share it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import os
 from asyncio.subprocess import Process
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
@@ -48,12 +52,14 @@ log = structlog.get_logger()
 class ReplicaBackupRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Requests a backup to `target`. A replica older than `since` (on the primary's clock) is rejected.
 
-    `tag` holds the snapshot's tags, separated by commas as in restic's `--tag`.
+    `tag` holds the snapshot's tags, separated by commas as in restic's `--tag`. `directory_digest` identifies the primary's
+    repository, if it is a directory.
     """
 
     target: str
     tag: str
     since: datetime
+    directory_digest: str = ""
 
 
 class ReplicaBackupClient:
@@ -82,9 +88,13 @@ class ReplicaBackupClient:
         raise error
 
     async def _request_backup(self, name: str, address: str, target: Target, tags: Sequence[str]) -> ProgressMessages:
+        digest = await asyncio.to_thread(_digest_directory_repository, target)
         body = msgspec.json.encode(
             ReplicaBackupRequest(
-                target=target.name, tag=",".join(tags), since=datetime.now(UTC) - MAX_BACKUP_REPLICA_AGE
+                target=target.name,
+                tag=",".join(tags),
+                since=datetime.now(UTC) - MAX_BACKUP_REPLICA_AGE,
+                directory_digest=digest,
             )
         )
         path, last = REPLICA_BACKUP_PATH.format(name=name), dict[str, Any]()
@@ -95,9 +105,24 @@ class ReplicaBackupClient:
                     raise error_from_status(last["status"], last["error"])
                 if not last.pop(_IDLE_KEY, False):
                     report_progress()
+                if "aux" in last and target.directory:  # the node may be older, or have a copy of the repository
+                    await asyncio.to_thread(_require_snapshot_in_directory, target, last["aux"]["ID"])
                 yield last
         if "aux" not in last:
             raise Unavailable("the response was truncated")
+
+
+def _digest_directory_repository(target: Target) -> str:
+    """Return a digest that identifies the target's repository on this node, or "" if that is not an existing directory."""
+    config = Path(target.directory, "config")
+    if not target.directory or not config.is_file():
+        return ""
+    return hashlib.sha256(config.read_bytes()).hexdigest()
+
+
+def _require_snapshot_in_directory(target: Target, snapshot_id: str) -> None:
+    if not any(name.startswith(snapshot_id) for name in os.listdir(Path(target.directory, "snapshots"))):
+        raise Unavailable(f"it has its own repository in {target.directory}")
 
 
 class ReplicaBackupServer:
@@ -147,6 +172,9 @@ class ReplicaBackupServer:
     async def _back_up(self, name: str, spec: ReplicaBackupRequest, options: Sequence[str]) -> ProgressMessages:
         tags = spec.tag.split(",")
         repository = self._backups.repository(self._assigned_target(spec.target))
+        if spec.directory_digest not in ("", await asyncio.to_thread(_digest_directory_repository, repository.target)):
+            raise Unavailable(f"it does not share the primary's repository in {repository.target.directory}")
+
         async with self._lock_replica(name, spec) as (directory, _):
             capture = partial(self._capture_replica, name, spec)
             staging = stage_directory(self._backups.volumes, name, directory, repository.target.location, capture)

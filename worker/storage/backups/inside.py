@@ -14,8 +14,10 @@ import sys
 
 from worker.runtime import syscalls
 from worker.runtime.syscalls import MS_BIND, MS_REC, MS_SLAVE, MS_UNBINDABLE
+from worker.storage.backups.preallocation import disable_preallocation
 
 VOLUMES_ROOT = "/volumes"
+NO_PREALLOCATION_VARIABLE = "SHOAL_NO_PREALLOCATION"
 
 
 def main(parent: str, hostname: str, root: str, name: str, directory: str, *command: str) -> None:
@@ -29,6 +31,8 @@ def main(parent: str, hostname: str, root: str, name: str, directory: str, *comm
     syscalls.mount("", "/", flags=MS_REC | MS_SLAVE)  # propagate the host's unmounts
     if directory:
         _enter_private_root(root, name, directory)
+    if os.environ.get(NO_PREALLOCATION_VARIABLE):
+        disable_preallocation()
     os.execvp(command[0], command)
 
 

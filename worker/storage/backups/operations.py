@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 import structlog
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from common.errors import Conflict, Forbidden, NotFound, ShoalError
 from common.masking import mask_credentials
@@ -25,6 +25,7 @@ from worker.storage.backups.missed_paths import find_missed_paths
 from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
 from worker.storage.backups.restic import ResticRunner
 from worker.storage.backups.restore_check import check_snapshots_restore
+from worker.storage.backups.restore_space import RestoreSpaceGuard
 from worker.storage.backups.retention import elect_backup_pruning_node
 from worker.storage.backups.selection import (
     SnapshotQuery,
@@ -35,12 +36,13 @@ from worker.storage.backups.selection import (
 from worker.storage.backups.snapshots import (
     CLUSTER_TAG_PREFIX,
     BackupSnapshot,
+    RestorePlan,
     format_history_tags,
     format_snapshot_tags,
     group_by_lineage,
     lineage_start_time,
 )
-from worker.storage.backups.staging import BackupHooks, stage_volume_for_backup
+from worker.storage.backups.staging import BackupHooks, StagingCopies, StagingSpaceInUse, stage_volume_for_backup
 from worker.storage.backups.subprocesses import require_backup_tools
 from worker.storage.backups.targets import BackupTargetStore, generate_backup_repo_key
 from worker.storage.replication.quiesce import VolumeQuiescer
@@ -94,6 +96,7 @@ class BackupOperations:
     def __post_init__(self) -> None:
         self._init_locks = KeyedLocks()
         self._restore_locks = KeyedLocks()
+        self._staging_copies = StagingCopies()
         self.in_progress: Mapping[str, BackupProgress] = {}  # by volume
         self.newest_snapshots: dict[str, str] = {}  # IDs by volume; only a hint, for files.py
         self.targets = BackupTargetStore(self.settings.root / "backups")
@@ -118,7 +121,9 @@ class BackupOperations:
                         self.events.publish("volume", "backup", name, attributes)
                     yield message
         except ShoalError as error:
-            self.events.publish("volume", "backup_failed", name, {"error": error.message})
+            is_postponed = bool(tag) and isinstance(error, StagingSpaceInUse)
+            if not is_postponed:
+                self.events.publish("volume", "backup_failed", name, {"error": error.message})
             raise
         finally:
             self._set_progress(name, None)
@@ -167,7 +172,7 @@ class BackupOperations:
 
         yield progress_message(name, "Copying")
         staging = stage_volume_for_backup(self.volumes, self.quiescer, name, self.backup_hooks, target.location)
-        async with staging as staged:
+        async with self._staging_copies.track(name, staging) as staged:
             if count := staged.moment.frozen_containers:
                 containers = "1 container" if count == 1 else f"{count} containers"
                 yield progress_message(name, f"Copied, {containers} paused for {staged.moment.frozen_seconds:.1f} s")
@@ -287,6 +292,7 @@ class BackupOperations:
         set_aside: bool = False,
         command: str = "",
         operation: str = "",
+        use_reserve: bool = False,
     ) -> ProgressMessages:
         """Restore a snapshot into a new volume, which appears only once it is complete.
 
@@ -296,35 +302,54 @@ class BackupOperations:
         query = self.build_query(name, at, node)
         to = to or name
         if not set_aside and to in self.volumes.names():
+            in_place_hint = "replace its data with --in-place, " if to == name else ""
             raise Conflict(
-                f"volume {to} already exists: restore under another name with --to, or rename it with --rename-existing",
+                f"volume {to} already exists: {in_place_hint}restore under another name with --to, or rename it with --rename-existing",
                 ("volume", to),
             )
         repository = await self.open_repository(ref, key)
         snapshots = await repository.list_snapshots(name)
         snapshot = select_backup_snapshot(snapshots, name, query, command)
+        size = await repository.restore_size(snapshot)
+        if warning := self._describe_shortage(name, size, use_reserve=use_reserve):
+            yield {"warning": warning}
+
         restoring = self.restore_snapshot(
-            repository, snapshot, snapshots, to=to, set_aside=set_aside, operation=operation
+            repository,
+            snapshot,
+            snapshots,
+            to=to,
+            set_aside=set_aside,
+            operation=operation,
+            size=size,
+            use_reserve=use_reserve,
         )
         async with aclosing(restoring) as messages:
             async for message in messages:
                 yield message
 
-    async def plan_restore_in_place(
-        self, name: str, ref: TargetRef, *, at: str, node: str, key: str, command: str
-    ) -> BackupSnapshot:
+    async def plan_restore(
+        self, name: str, ref: TargetRef, *, to: str, at: str, node: str, key: str, command: str, use_reserve: bool
+    ) -> RestorePlan:
         """Return the snapshot that `restore` would select. Raises its errors, and Conflict if the volume cannot be replaced."""
-        if name in self.volumes.names() and self.volumes.get(name).options:
+        if to in ("", name) and name in self.volumes.names() and self.volumes.get(name).options:
             raise Conflict(
                 f"volume {name} mounts another file system, so it cannot be replaced: restore with --to, and copy the files",
                 ("volume", name),
             )
         query = self.build_query(name, at, node)
         repository = await self.open_repository(ref, key)
-        return select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
+        snapshot = select_backup_snapshot(await repository.list_snapshots(name), name, query, command)
+
+        warning = self._describe_shortage(name, await repository.restore_size(snapshot), use_reserve=use_reserve)
+        return RestorePlan(**asdict(snapshot), warnings=[warning] if warning else [])
+
+    def _describe_shortage(self, name: str, size: int, *, use_reserve: bool) -> str:
+        guard = RestoreSpaceGuard(self.settings.root / "volumes", size, use_reserve=use_reserve)
+        return guard.describe_shortage(f"the backup of volume {name}")
 
     async def restore_once(
-        self, operation: str, name: str, ref: TargetRef, at: str, *, canceled: bool
+        self, operation: str, name: str, ref: TargetRef, at: str, *, canceled: bool, use_reserve: bool
     ) -> ProgressMessages:
         """Replace a volume's data, unless an earlier attempt at the in-place restore `operation` has done so."""
         async with self._restore_locks[name]:
@@ -334,7 +359,8 @@ class BackupOperations:
                 return
             if canceled:
                 raise Conflict("the restore was canceled", ("volume", name))
-            async with aclosing(self.restore(name, ref, at=at, set_aside=True, operation=operation)) as messages:
+            restoring = self.restore(name, ref, at=at, set_aside=True, operation=operation, use_reserve=use_reserve)
+            async with aclosing(restoring) as messages:
                 async for message in messages:
                     yield message
 
@@ -359,8 +385,10 @@ class BackupOperations:
         to: str = "",
         set_aside: bool = False,
         operation: str = "",
+        size: int,
+        use_reserve: bool,
     ) -> ProgressMessages:
-        """Create a volume from `snapshot`, one of the repository's `snapshots`.
+        """Create a volume from `snapshot`, one of the repository's `snapshots`, which needs at most `size` bytes.
 
         Under its original name, the volume continues the snapshot's lineage in a new epoch. Otherwise, it starts a new lineage.
         """
@@ -379,7 +407,7 @@ class BackupOperations:
             self.volumes.restore_into(
                 to, set_aside=set_aside, labels=labels, lineage=lineage, epoch=epoch
             ) as directory,
-            aclosing(repository.extract(snapshot, directory)) as messages,
+            aclosing(repository.extract(snapshot, directory, size=size, use_reserve=use_reserve)) as messages,
         ):
             async for message in messages:
                 yield {**message, "id": to}
@@ -388,7 +416,15 @@ class BackupOperations:
         yield {"status": f"Restored volume {to} from the backup of {snapshot.volume} taken at {taken}"}
 
     async def check_repository(
-        self, ref: TargetRef, *, data: bool = False, restore: bool = False, volume: str = "", key: str = ""
+        self,
+        ref: TargetRef,
+        *,
+        data: bool = False,
+        restore: bool = False,
+        volume: str = "",
+        key: str = "",
+        use_reserve: bool = False,
+        require_fit: bool = False,
     ) -> ProgressMessages:
         """Check the repository's integrity. With `data`, also read and verify all stored data.
 
@@ -409,7 +445,9 @@ class BackupOperations:
                     [item for item in snapshots if item.volume == name], self._complete_query(name, SnapshotQuery())
                 )
             ]
-            checking = check_snapshots_restore(repository, candidates, self.settings.root / "volumes")
+            checking = check_snapshots_restore(
+                repository, candidates, self.settings.root / "volumes", use_reserve=use_reserve, require_fit=require_fit
+            )
             async with aclosing(checking) as messages:
                 async for message in messages:
                     yield message

@@ -24,10 +24,12 @@ from worker.storage.backups.restic import (
     translate_restic_error,
 )
 from worker.storage.backups.restic_proxy import describe_node_errors
+from worker.storage.backups.restore_space import RestoreSpaceGuard
 from worker.storage.backups.retention import select_expired_snapshots
 from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, assign_snapshot_lineages, format_ordering_tags
 
 ProgressMessages = AsyncGenerator[dict[str, Any], None]
+SAVING_STATUS = "Saving"  # of the progress messages of an upload
 FORGET_BATCH_SIZE = 1000  # snapshot IDs per command line
 
 
@@ -88,9 +90,7 @@ class BackupRepository:
         async with aclosing(self.restic.stream_json(*arguments, name=name, directory=directory)) as documents:
             async for document in documents:
                 if document["message_type"] == "status":
-                    yield progress_message(
-                        name, "Saving", document.get("bytes_done", 0), document.get("total_bytes", 0)
-                    )
+                    yield self._describe_upload(name, document)
                 elif document["message_type"] == "summary":
                     summary = document
         snapshot, size = summary.get("snapshot_id", ""), summary.get("total_bytes_processed", 0)
@@ -101,13 +101,30 @@ class BackupRepository:
         yield {"status": f"Backed up volume {name} as snapshot {snapshot[:8]}"}
         yield {"aux": {"ID": snapshot, "Size": size, "Added": summary.get("data_added", 0)}}
 
+    def _describe_upload(self, name: str, status: Mapping[str, Any]) -> dict[str, Any]:
+        """Count only the data that is in the repository. The upload is incomplete until its snapshot is stored."""
+        assert self.restic.progress is not None
+        total = status.get("total_bytes", 0)
+        sent = int(status.get("bytes_done", 0) * self.restic.progress.measure_sent_share())
+        return progress_message(name, SAVING_STATUS, min(sent, total * 99 // 100), total)
+
     async def extract(
-        self, snapshot: BackupSnapshot, directory: Path, *, verify: bool = False, only: str = ""
+        self,
+        snapshot: BackupSnapshot,
+        directory: Path,
+        *,
+        verify: bool = False,
+        only: str = "",
+        size: int | None = None,
+        use_reserve: bool = False,
     ) -> ProgressMessages:
         """Write the snapshot's files into an empty directory, or `only` the one with that relative path.
 
-        With `verify`, also read them back and compare their hashes.
+        With `verify`, also read them back and compare their hashes. `size` is the result of `restore_size`, if known.
+        Raises NoSpace before the files reach the disk's reserve or, with `use_reserve`, before they fill the disk.
         """
+        guard = RestoreSpaceGuard(directory, size, use_reserve=use_reserve)
+        guard.check()
         name = snapshot.volume
         options = [*(["--sparse"] if await supports_sparse_restore() else []), *(["--verify"] if verify else [])]
         arguments = (
@@ -120,7 +137,9 @@ class BackupRepository:
             str(Path(VOLUMES_ROOT, name, only)),
             snapshot.id,
         )
-        async with aclosing(self.restic.stream_json(*arguments, name=name, directory=directory)) as documents:
+        async with aclosing(
+            self.restic.stream_json(*arguments, name=name, directory=directory, guard=guard)
+        ) as documents:
             async for document in documents:
                 if document["message_type"] == "status":
                     done, total = document.get("bytes_restored", 0), document.get("total_bytes", 0)

@@ -24,13 +24,16 @@ from common.model.cluster_backups import REHEARSAL_IS_READ_ONLY
 from common.model.target import NODES_PREFIX
 from common.settings import DaemonSettings
 from worker.peers.client import PeerClient
+from worker.storage.backups.inside import NO_PREALLOCATION_VARIABLE
 from worker.storage.backups.repo_client import BackupRepoClient
 from worker.storage.backups.restic_progress import ResticProgress
 from worker.storage.backups.restic_proxy import ResticProxy
-from worker.storage.backups.space_guard import BackupSpaceGuard, watch_free_space
+from worker.storage.backups.restore_space import RestoreSpaceGuard
+from worker.storage.backups.space_guard import BackupSpaceGuard, SpaceGuard, watch_free_space
 from worker.storage.backups.subprocesses import (
     create_stderr_file,
     interrupt_process,
+    kill_process,
     read_stderr_tail,
     require_backup_tools,
     run_command,
@@ -75,7 +78,7 @@ _ERROR_PREFIX = re.compile(r"^(Fatal: |Error: )+")
 class ResticRunner:
     """Runs restic on one repository, with `hostname` as its host name.
     `peers` is needed for cluster-hosted repositories. `failed_nodes` holds the errors of the hosting nodes that missed writes in
-    the last run.
+    the last run, and `progress` follows the latest run that streams its output.
     """
 
     def __init__(
@@ -89,6 +92,7 @@ class ResticRunner:
     ) -> None:
         self._is_rehearsal = is_rehearsal
         self.failed_nodes: Mapping[BackupRepoClient, Exception] = {}
+        self.progress: ResticProgress | None = None
         self._peers = peers
         self._root = settings.root
         self._cache_dir = settings.root / "backups" / "cache"
@@ -98,35 +102,39 @@ class ResticRunner:
         self.location = mask_credentials(target.location)
 
     async def stream_lines(
-        self, *arguments: str, name: str = "", directory: Path | None = None
+        self, *arguments: str, name: str = "", directory: Path | None = None, guard: RestoreSpaceGuard | None = None
     ) -> AsyncGenerator[bytes, None]:
         """Run restic and yield its output lines. `directory` is mounted at /volumes/NAME. Raises ShoalError on failure.
         If the repository is locked, stale locks are removed and the command runs once more. `restic unlock` removes a lock only if its
         process on this node has exited, or if it was not refreshed for 30 minutes. Live processes refresh their locks every 5 minutes.
+        A restore passes the `guard` of the directory's disk.
         """
         try:
-            async with aclosing(self._run_once(*arguments, name=name, directory=directory)) as output:
+            async with aclosing(self._run_once(*arguments, name=name, directory=directory, guard=guard)) as output:
                 async for line in output:
                     yield line
         except Conflict:
             async for _ in self._run_once("unlock"):
                 pass
-            async with aclosing(self._run_once(*arguments, name=name, directory=directory)) as output:
+            async with aclosing(self._run_once(*arguments, name=name, directory=directory, guard=guard)) as output:
                 async for line in output:
                     yield line
 
     async def _run_once(
-        self, *arguments: str, name: str = "", directory: Path | None = None
+        self, *arguments: str, name: str = "", directory: Path | None = None, guard: RestoreSpaceGuard | None = None
     ) -> AsyncGenerator[bytes, None]:
         try:
-            async with self._spawn(*arguments, name=name, directory=directory) as (process, _):
+            async with self._spawn(*arguments, name=name, directory=directory, guard=guard) as (process, _):
                 assert process.stdout is not None
                 progress = ResticProgress(process.pid)
+                self.progress = progress
                 with watch_progress(progress.has_advanced):
                     async for line in process.stdout:
                         progress.observe_line(line)
                         yield line.rstrip(b"\n")
         except NoSpace as error:
+            if guard:  # a restore writes nothing to the repository
+                raise guard.build_error() from None
             if "backup" in arguments:
                 try:
                     await self._remove_unused_packs()
@@ -162,7 +170,7 @@ class ResticRunner:
 
     @asynccontextmanager
     async def _spawn(
-        self, *arguments: str, name: str = "", directory: Path | None = None
+        self, *arguments: str, name: str = "", directory: Path | None = None, guard: RestoreSpaceGuard | None = None
     ) -> AsyncIterator[tuple[Process, BinaryIO]]:
         """Yield the restic process and its stderr. After the block, wait for the process and raise ShoalError if it failed."""
         if self._is_rehearsal and "--no-lock" not in arguments:  # only commands that read have this flag
@@ -171,19 +179,23 @@ class ResticRunner:
         ensure_private_dir(self._cache_dir)
         ensure_private_dir(self._chroot_dir)
         namespace = [str(os.getpid()), self._hostname, str(self._chroot_dir), name, str(directory or "")]
-        guards = await asyncio.to_thread(self._create_space_guards) if "backup" in arguments else []
+        guards: Sequence[SpaceGuard] = [guard] if guard else []
+        if "backup" in arguments:
+            guards = await asyncio.to_thread(self._create_space_guards)
+        stop = kill_process if guard else interrupt_process  # a restore has no lock to release
         proxy = (
             ResticProxy(self._peers, self.target, lambda: interrupt_process(process))
             if self._peers and self.target.repository.startswith(NODES_PREFIX)
             else None
         )
         async with proxy.serve() if proxy else nullcontext(self.target.repository) as address:
-            command = python_command(
-                "worker.storage.backups.inside", *namespace, "restic", *arguments, env=self._environment(address)
-            )
+            environment = self._environment(address)
+            if guard and not guard.is_known_to_fit():
+                environment[NO_PREALLOCATION_VARIABLE] = "1"
+            command = python_command("worker.storage.backups.inside", *namespace, "restic", *arguments, env=environment)
             with create_stderr_file() as file:
                 async with spawn_process(*command.argv, env=command.env, stderr_fd=file.fileno()) as process:
-                    with watch_free_space(guards, lambda: interrupt_process(process)):
+                    with watch_free_space(guards, lambda: stop(process)):
                         yield process, file
                         code = await process.wait()
                 self.failed_nodes = proxy.failed_nodes if proxy else {}
@@ -223,10 +235,15 @@ class ResticRunner:
     async def run(self, *arguments: str) -> bytes:
         return b"\n".join([line async for line in self.stream_lines(*arguments)])
 
-    async def stream_json(self, *arguments: str, name: str, directory: Path) -> AsyncGenerator[dict[str, Any], None]:
-        async for line in self.stream_lines("--json", *arguments, name=name, directory=directory):
-            if line.startswith(b"{"):
-                yield msgspec.json.decode(line, type=dict[str, Any])
+    async def stream_json(
+        self, *arguments: str, name: str, directory: Path, guard: RestoreSpaceGuard | None = None
+    ) -> AsyncGenerator[dict[str, Any], None]:
+        async with aclosing(
+            self.stream_lines("--json", *arguments, name=name, directory=directory, guard=guard)
+        ) as lines:
+            async for line in lines:
+                if line.startswith(b"{"):
+                    yield msgspec.json.decode(line, type=dict[str, Any])
 
     def _environment(self, address: str) -> dict[str, str]:
         return {

@@ -9,16 +9,17 @@ from datetime import datetime
 from pathlib import Path
 
 from common.clock import is_in_future
-from common.errors import NotFound, ShoalError
+from common.errors import NoSpace, NotFound, ShoalError
 from common.ids import random_hex_id
 from common.protocol.backup_api import ScheduledVolume
+from common.reasons import SKIPPED_FOR_SPACE
 from common.specs.inner_volumes import describe_missed_paths
 from common.text.sizes import format_size
 from worker.images.layout import remove_tree
 from worker.storage.backups.repository import BackupRepository, ProgressMessages, progress_message
+from worker.storage.backups.restore_space import RestoreSpaceGuard
 from worker.storage.backups.snapshots import EMPTY_TAG, BackupSnapshot, format_snapshot_time
 from worker.storage.backups.timing import backup_interval
-from worker.storage.replication.steps import require_free_space
 
 
 def describe_missing_backup(
@@ -40,9 +41,16 @@ def describe_missing_backup(
 
 
 async def check_snapshots_restore(
-    repository: BackupRepository, snapshots: Sequence[BackupSnapshot], volumes_dir: Path
+    repository: BackupRepository,
+    snapshots: Sequence[BackupSnapshot],
+    volumes_dir: Path,
+    *,
+    use_reserve: bool = False,
+    require_fit: bool = False,
 ) -> ProgressMessages:
     """Restore and verify one snapshot at a time. The final message's `aux` lists the snapshot IDs.
+
+    With `require_fit`, a snapshot that may not fit fails without an attempt.
 
     Raises NotFound if there is no snapshot, or ShoalError after trying all of them if any failed.
     """
@@ -51,7 +59,10 @@ async def check_snapshots_restore(
     failures = []
     for snapshot in snapshots:
         try:
-            async with aclosing(_check_snapshot(repository, snapshot, volumes_dir)) as messages:
+            checking = _check_snapshot(
+                repository, snapshot, volumes_dir, use_reserve=use_reserve, require_fit=require_fit
+            )
+            async with aclosing(checking) as messages:
                 async for message in messages:
                     yield message
         except ShoalError as error:
@@ -62,17 +73,23 @@ async def check_snapshots_restore(
 
 
 async def _check_snapshot(
-    repository: BackupRepository, snapshot: BackupSnapshot, volumes_dir: Path
+    repository: BackupRepository, snapshot: BackupSnapshot, volumes_dir: Path, *, use_reserve: bool, require_fit: bool
 ) -> ProgressMessages:
     yield progress_message(snapshot.volume, "Restoring")
     size = await repository.restore_size(snapshot)
-    require_free_space(volumes_dir, size, f"a test restore of {format_size(size)}")
+    guard = RestoreSpaceGuard(volumes_dir, size, use_reserve=use_reserve)
+    if warning := guard.describe_shortage(f"the backup of volume {snapshot.volume}"):
+        yield {"warning": warning}
+        if require_fit:
+            raise NoSpace(SKIPPED_FOR_SPACE)
+
     directory = volumes_dir / f".check-{random_hex_id()[:12]}"  # leftovers are removed at daemon startup
     try:
         # The restore sets the mode of the inner directory. The outer one keeps other users out.
         await asyncio.to_thread(directory.mkdir, mode=0o700)
         await asyncio.to_thread((directory / "data").mkdir)
-        async with aclosing(repository.extract(snapshot, directory / "data", verify=True)) as messages:
+        extracting = repository.extract(snapshot, directory / "data", verify=True, size=size, use_reserve=use_reserve)
+        async with aclosing(extracting) as messages:
             async for message in messages:
                 yield message
     finally:

@@ -1,4 +1,6 @@
-"""Runs scheduled backups, one at a time per target, for the volumes whose primary is this node, and applies their retention policies.
+"""Runs scheduled backups for the volumes whose primary is this node, and applies their retention policies.
+
+Backups to one target take turns (turns.py). One that has no space next to another's staging copy waits until that is removed.
 
 The outcome of each backup is persisted. If that record is lost, or the volume came from another node, the time of the last backup
 is read from the repository.
@@ -8,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from contextlib import aclosing, suppress
 from math import inf
@@ -21,17 +24,20 @@ from msgspec.structs import replace
 from common.aio.duties import attempt_duty, duty_ledger
 from common.aio.keyed_tasks import KeyedTasks
 from common.aio.supervise import describe_failure
-from common.aio.timeouts import wait_wall_clock
+from common.aio.timeouts import wait_event, wait_wall_clock
 from common.clock import is_due, is_in_future
 from common.errors import Conflict
 from common.fs.durable import ensure_private_dir, write_file_atomically
 from common.model import EPOCH, BackupSchedule, Target, VolumePlacement
 from common.model.duty import Duty
-from worker.host.locks import KeyedLocks
 from worker.storage.backups.operations import BackupOperations
+from worker.storage.backups.repository import SAVING_STATUS
 from worker.storage.backups.retention import retry_while_repo_locked
+from worker.storage.backups.staging import StagingSpaceInUse
 from worker.storage.backups.timing import PRUNE_INTERVAL, BackupStatus, discard_future_times, next_backup_time
-from worker.storage.replication.slots import hold_slot
+from worker.storage.backups.turns import BackupQueue
+
+SPACE_RETRY_DELAY = 600.0  # seconds, after which a user may have freed some space
 
 log = structlog.get_logger()
 
@@ -66,7 +72,8 @@ class BackupScheduler:
         self._statuses = _load_statuses(self._file)
         self._last_maintenance_times: dict[str, float] = {}  # by target, since the daemon started
         self._reschedule = asyncio.Event()
-        self._target_locks = KeyedLocks()
+        self._queues = defaultdict[str, BackupQueue](lambda: BackupQueue(on_change))  # by target
+        self._space_waits: dict[str, str] = {}
         self._save_lock = asyncio.Lock()
 
     def set_desired(self, placements: Mapping[str, VolumePlacement], targets: Mapping[str, Target]) -> None:
@@ -88,6 +95,13 @@ class BackupScheduler:
             if plan and placement.primary == local_id and not placement.closed and epochs.get(name) == placement.epoch:
                 plans[name] = ActiveBackupPlan(plan, self._ensure_status(name, plan))
         return plans
+
+    def list_waits(self) -> dict[str, str]:
+        """Return, by volume name, the volume whose backup keeps its own from starting."""
+        waits = dict(self._space_waits)
+        for queue in self._queues.values():
+            waits |= queue.list_waits()
+        return waits
 
     def _ensure_status(self, name: str, plan: BackupSchedule) -> BackupStatus:
         status, lineage = self._statuses.get(name), self.backups.volume_lineage(name)
@@ -114,10 +128,25 @@ class BackupScheduler:
 
     async def _wait_and_run_plan(self, name: str) -> None:
         if (spec := next((p.spec for p in self._placements.values() if p.spec.name == name), None)) and spec.backup:
-            async with hold_slot(self._target_locks[spec.backup.to], spec):
-                if (active := self.active_plans().get(name)) and active.plan == spec.backup:
-                    await self._run_plan(name, *active)
+            try:
+                async with self._queues[spec.backup.to].take_turn(
+                    name, has_hooks=bool(spec.pre_copy or spec.post_copy)
+                ):
+                    if (active := self.active_plans().get(name)) and active.plan == spec.backup:
+                        await self._run_plan(name, *active)
+            except StagingSpaceInUse as shortage:
+                await self._wait_for_space(name, shortage)
         self._reschedule.set()
+
+    async def _wait_for_space(self, name: str, shortage: StagingSpaceInUse) -> None:
+        log.info("backup waits for the space of another staging copy", volume=name, other=shortage.holder)
+        self._space_waits[name] = shortage.holder
+        self._on_change()
+        try:
+            await wait_event(SPACE_RETRY_DELAY, shortage.released)
+        finally:
+            del self._space_waits[name]
+            self._on_change()
 
     async def _run_plan(self, name: str, plan: BackupSchedule, before: BackupStatus) -> None:
         started = self._clock()
@@ -128,6 +157,9 @@ class BackupScheduler:
                     await self._record_status(name, replace(before, last_success_at=last))
                     return
                 after = await self._back_up(name, plan, replace(before, last_attempt_at=started))
+        except StagingSpaceInUse:
+            duty_ledger().clear_failure(Duty.VOLUME_BACKUP, name)
+            raise
         except Exception as error:  # noqa: BLE001 (one volume must not stop the others)
             message = describe_failure(error)
             log.warning("backup failed", volume=name, target=plan.to, error=message)
@@ -136,8 +168,19 @@ class BackupScheduler:
             )
             return
         await self._record_status(name, after)
-        if problem := await self._apply_retention(name, plan):
-            await self._record_status(name, replace(after, error=problem))
+        for volume in await self._queues[plan.to].claim_retention(name):
+            await self._apply_and_record_retention(volume, plan.to)
+
+    async def _apply_and_record_retention(self, name: str, target: str) -> None:
+        """Apply the volume's current policy, which may have changed since its backup."""
+        active = self.active_plans().get(name)
+        if active is None or active.plan.to != target:
+            return
+
+        problem = await self._apply_retention(name, active.plan)
+        status = self._statuses.get(name)
+        if problem and status and not status.failures:
+            await self._record_status(name, replace(status, error=problem))
 
     async def _fetch_last_backup_time(self, name: str, plan: BackupSchedule) -> float:
         """Return the time of the volume's last scheduled backup on any node, or 0 if there is none or it lies in the future."""
@@ -154,6 +197,8 @@ class BackupScheduler:
         async with aclosing(self.backups.back_up(name, plan.to, tag=self.backups.cluster_tag)) as messages:
             async for message in messages:
                 size = message.get("aux", {}).get("Size", size)
+                if message.get("status") == SAVING_STATUS:
+                    self._queues[plan.to].report_upload(name)
         seconds = self._clock() - before.last_attempt_at
         log.info("backup completed", volume=name, target=plan.to, seconds=round(seconds, 1), size=size)
         return replace(before, last_success_at=before.last_attempt_at, seconds=seconds, size=size, failures=0, error="")

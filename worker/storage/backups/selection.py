@@ -7,11 +7,13 @@ former primary or another cluster. In those cases the user must choose.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from common.api.timestamps import parse_datetime
 from common.errors import Conflict, InvalidArgument, NotFound
+from common.notation.times import parse_duration_with_days
 from common.protocol.backup_api import SNAPSHOT_ID_PREFIX
 from worker.storage.backups.snapshots import (
     EMPTY_TAG,
@@ -44,10 +46,18 @@ class SnapshotQuery(NamedTuple):
     origins: Collection[str] = ()
 
 
+def parse_restore_time(at: str) -> datetime | None:
+    """Parse a time or a duration before now, which may have days. Return None for "". Raises InvalidArgument."""
+    if "d" in at:
+        with suppress(ValueError):
+            at = f"{parse_duration_with_days(at)}ns"
+    return parse_datetime(at) if at else None
+
+
 def parse_restore_point(at: str) -> SnapshotQuery:
     """Parse a time, a duration before now or `snapshot:ID`. Raises InvalidArgument."""
     if not at.startswith(SNAPSHOT_ID_PREFIX):
-        return SnapshotQuery(latest=parse_datetime(at) if at else None)
+        return SnapshotQuery(latest=parse_restore_time(at))
     if not (id := at.removeprefix(SNAPSHOT_ID_PREFIX)):
         raise InvalidArgument("the snapshot ID is empty: list the IDs with `shoal volume snapshots TARGET`")
     return SnapshotQuery(id=id)

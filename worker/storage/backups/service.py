@@ -75,7 +75,9 @@ class BackupService:
         return replace(node, backup_repositories=self._repo_store.summaries)
 
     def volume_states(self) -> Mapping[str, VolumeState]:
-        return status.backup_states(self.scheduler.active_plans(), self.backups.in_progress)
+        return status.backup_states(
+            self.scheduler.active_plans(), self.backups.in_progress, self.scheduler.list_waits()
+        )
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:

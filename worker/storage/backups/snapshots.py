@@ -82,6 +82,12 @@ class BackupSnapshot(msgspec.Struct, frozen=True, kw_only=True, rename="pascal")
         return not self.volume.startswith(".")
 
 
+class RestorePlan(BackupSnapshot, frozen=True, kw_only=True):
+    """Describes the snapshot that a restore would use, and what the user should know before it starts."""
+
+    warnings: list[str] = []
+
+
 def format_snapshot_tags(identity: VolumeIdentity, created_at: datetime, cluster_id: str) -> list[str]:
     return [
         f"origin-{cluster_id}",

@@ -1,4 +1,4 @@
-"""Stops a backup before it takes the disk space that services need."""
+"""Stops a backup or a restore before it takes the disk space that services need."""
 
 from __future__ import annotations
 
@@ -6,14 +6,21 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Protocol
 
 from common.errors import NoSpace
 from common.text.sizes import format_size
 from worker.storage.replication.steps import reserved_disk_bytes
 from worker.volumes.pool.space import free_bytes, measure_filesystem
 
-_POLL_INTERVAL = 0.05  # seconds
+_MIN_POLL_INTERVAL, _MAX_POLL_INTERVAL = 0.005, 0.05  # seconds
+_MAX_WRITE_RATE = 4 << 30  # bytes per second
 _BYTES_BETWEEN_CHECKS = 1 << 20
+
+
+class SpaceGuard(Protocol):
+    def check(self) -> int:
+        """Return the bytes that may still be written. Raises NoSpace if the writer must stop."""
 
 
 class BackupSpaceGuard:
@@ -31,14 +38,15 @@ class BackupSpaceGuard:
         if not holds_data:
             self._min_free = min(self._min_free, free_bytes(disk) // 2)
 
-    def check(self) -> None:
-        """Raise NoSpace if the backup must stop."""
+    def check(self) -> int:
+        """Return the bytes that the backup may still write. Raises NoSpace if it must stop."""
         free = free_bytes(measure_filesystem(self._directory))
         if free < self._min_free:
             raise NoSpace(
                 f"the backup was stopped to keep the last {format_size(free, 3)} on the disk of {self._directory} free for "
                 "services: free some space, and keep backups on another disk"
             )
+        return free - self._min_free
 
     def account_for(self, size: int) -> None:
         """Note that up to `size` bytes are about to be written. Raises NoSpace."""
@@ -49,7 +57,7 @@ class BackupSpaceGuard:
 
 
 @contextmanager
-def watch_free_space(guards: Sequence[BackupSpaceGuard], interrupt: Callable[[], None]) -> Iterator[None]:
+def watch_free_space(guards: Sequence[SpaceGuard], interrupt: Callable[[], None]) -> Iterator[None]:
     """Poll the guards while the block runs. If one fails, call `interrupt`, and raise its error when the block ends."""
     loop = asyncio.get_running_loop()
     failure: Exception | None = None
@@ -58,13 +66,13 @@ def watch_free_space(guards: Sequence[BackupSpaceGuard], interrupt: Callable[[],
     def poll() -> None:
         nonlocal failure, timer
         try:
-            for guard in guards:
-                guard.check()
+            spare = min((guard.check() for guard in guards), default=_MAX_WRITE_RATE)
         except (NoSpace, OSError) as error:
             failure = error
             interrupt()
         else:
-            timer = loop.call_later(_POLL_INTERVAL, poll)
+            delay = min(max(spare / _MAX_WRITE_RATE, _MIN_POLL_INTERVAL), _MAX_POLL_INTERVAL)
+            timer = loop.call_later(delay, poll)
 
     timer = loop.call_soon(poll)
     try:

@@ -40,6 +40,41 @@ _VERSIONS_FILE = "versions"
 BackupHooks = Callable[[str], AbstractAsyncContextManager[bool]]  # see VolumeReplicator.with_backup_hooks
 
 
+class StagingSpaceInUse(NoSpace):
+    """A staging copy does not fit while that of volume `holder` exists. `released` is set when that one has been removed."""
+
+    def __init__(self, cause: NoSpace, holder: str, released: asyncio.Event) -> None:
+        super().__init__(f"{cause.message}. The running backup of volume {holder} also has a staging copy")
+        self.holder = holder
+        self.released = released
+
+
+class StagingCopies:
+    """Tracks the staging copies of this node's volumes, which compete for its free space."""
+
+    def __init__(self) -> None:
+        self._volumes: dict[asyncio.Event, str] = {}  # by the event that reports the copy's removal, oldest first
+
+    @asynccontextmanager
+    async def track(
+        self, name: str, staging: AbstractAsyncContextManager[VolumeStagingCopy]
+    ) -> AsyncIterator[VolumeStagingCopy]:
+        """Enter `staging`. Raises its errors, or StagingSpaceInUse."""
+        released = asyncio.Event()
+        try:
+            async with staging as staged:
+                self._volumes[released] = name
+                yield staged
+        except NoSpace as error:
+            if released in self._volumes or not self._volumes:
+                raise
+            other_released, other = next(iter(self._volumes.items()))
+            raise StagingSpaceInUse(error, other, other_released) from None
+        finally:
+            self._volumes.pop(released, None)
+            released.set()
+
+
 class StagedMoment(NamedTuple):
     """Describes when the source held the staged data, and the freeze that this required."""
 

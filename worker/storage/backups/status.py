@@ -16,13 +16,14 @@ from worker.storage.backups.timing import backup_interval
 
 
 def backup_states(
-    plans: Mapping[str, ActiveBackupPlan], running: Mapping[str, BackupProgress]
+    plans: Mapping[str, ActiveBackupPlan], running: Mapping[str, BackupProgress], waits: Mapping[str, str]
 ) -> dict[str, VolumeState]:
     """Return the backup-related fields of each volume's state, by volume name."""
     states = {
         name: VolumeState(
             backed_up_at=datetime.fromtimestamp(active.status.last_success_at, UTC),
             error=active.status.error and BACKUP_ERROR_PREFIX + active.status.error,
+            backup_waits_for=waits.get(name, ""),
         )
         for name, active in plans.items()
     }

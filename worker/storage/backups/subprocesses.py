@@ -63,6 +63,10 @@ def interrupt_process(process: Process) -> None:
     asyncio.get_running_loop().call_later(_INTERRUPT_TIMEOUT, _send_signal, process, signal.SIGKILL)
 
 
+def kill_process(process: Process) -> None:
+    _send_signal(process, signal.SIGKILL)
+
+
 def _send_signal(process: Process, signum: signal.Signals) -> None:
     with suppress(ProcessLookupError):
         process.send_signal(signum)

@@ -141,7 +141,7 @@ class RecoveryPlanner:
         with translate_disk_full("the cluster backup"):
             directory = self._layout.create_upload_dir()
         try:
-            async with aclosing(repository.extract(snapshot, directory, only=STATE_FILE)) as messages:
+            async with aclosing(repository.extract(snapshot, directory, only=STATE_FILE, use_reserve=True)) as messages:
                 async for _ in messages:
                     pass
             encrypted = await asyncio.to_thread((directory / STATE_FILE).read_bytes)

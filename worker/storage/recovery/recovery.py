@@ -9,16 +9,14 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from common.api.timestamps import parse_datetime
 from common.errors import Conflict, NoSpace, ShoalError
 from common.model import Target
 from common.protocol.cluster_backup import RecoveredData, RecoveredVolume
 from common.protocol.cluster_recovery import PlannedVolume, RecoverRequest, RecoverySummary
-from common.text.sizes import format_size
 from worker.host import host
 from worker.images.layout import ImageStorageLayout, remove_tree
 from worker.images.registry.content import RegistryContentStore
@@ -26,18 +24,25 @@ from worker.membership.addresses import NodeAddresses
 from worker.membership.lifecycle import SwarmLifecycle
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.repository import progress_message
+from worker.storage.backups.restore_space import RestoreSpaceGuard
+from worker.storage.backups.selection import parse_restore_time
 from worker.storage.recovery.journal import RecoveryJournal, read_recovery_journal, write_recovery_journal
 from worker.storage.recovery.planning import RecoveryPlan, RecoveryPlanner, VolumeSource
 from worker.storage.recovery.snapshots import BLOBS_DIR, backed_up_cluster_id, select_cluster_snapshot
-from worker.storage.replication.steps import reserved_disk_bytes
 from worker.volumes.base import FIRST_CREATED
-from worker.volumes.pool.space import measure_filesystem
 
 MAX_CONCURRENT_RESTICS = 4
 _IMAGES = "images"  # the ID of their progress messages
 
 T = TypeVar("T")
 ReportProgress = Callable[[dict[str, Any]], Awaitable[None]]
+
+
+class _SpaceNeeds(NamedTuple):
+    """Holds the size of all snapshots, which are restored concurrently, and whether they may use the disk's reserve."""
+
+    size: int
+    use_reserve: bool
 
 
 @dataclass(eq=False)
@@ -57,7 +62,7 @@ class ClusterRecovery:
 
     async def recover(self, request: RecoverRequest, target: Target, report: ReportProgress) -> None:
         """Recover the cluster from `target`. Raises ShoalError. Nothing changes until the summary has been reported."""
-        latest = parse_datetime(request.at) if request.at else None
+        latest = parse_restore_time(request.at)
         async with self._lock:
             source = await self.planner.list_repository(target)
             snapshot = select_cluster_snapshot(source.snapshots, request.cluster, latest, request.backup_id)
@@ -76,10 +81,12 @@ class ClusterRecovery:
             plan = await self.planner.plan(request, source, snapshot, latest)
             pending = [source for name, source in plan.volumes.items() if not self._is_restored(name, source, journal)]
             size = await _measure_snapshots(plan, pending)
-            await report({"aux": msgspec.to_builtins(_summarize_plan(plan, size))})
-            self._require_free_space(size)
+            warning = self._describe_shortage(size, use_reserve=request.use_reserve)
+            await report({"aux": msgspec.to_builtins(_summarize_plan(plan, size, warning))})
             if not request.dry_run:
-                await self._execute(plan, pending, addresses, report)
+                await self._execute(plan, pending, addresses, report, _SpaceNeeds(size, request.use_reserve))
+            elif warning:
+                raise NoSpace(f"not enough disk space in {self.layout.root} for the full size of the backups")
 
     def _require_same_mode(self, request: RecoverRequest) -> None:
         if request.rehearse != self.backups.is_rehearsal():
@@ -103,24 +110,26 @@ class ClusterRecovery:
             ("volume", name),
         )
 
-    def _require_free_space(self, size: int) -> None:
-        disk = measure_filesystem(self.layout.root / "volumes")
-        free, needed = disk.f_bavail * disk.f_frsize, size + reserved_disk_bytes(disk)
-        if free < needed:
-            raise NoSpace(
-                f"not enough disk space in {self.layout.root}: the recovery needs {format_size(needed)}, but only "
-                f"{format_size(free)} is free. Free some space, or pass --exclude-volume and restore that volume on another node later"
-            )
+    def _describe_shortage(self, size: int, *, use_reserve: bool) -> str:
+        guard = RestoreSpaceGuard(self.layout.root / "volumes", size, use_reserve=use_reserve)
+        if warning := guard.describe_shortage("the cluster's data"):
+            return f"{warning}. Free some space, or pass --exclude-volume and restore that volume on another node later"
+        return ""
 
     async def _execute(
-        self, plan: RecoveryPlan, pending: Sequence[VolumeSource], addresses: NodeAddresses, report: ReportProgress
+        self,
+        plan: RecoveryPlan,
+        pending: Sequence[VolumeSource],
+        addresses: NodeAddresses,
+        report: ReportProgress,
+        space: _SpaceNeeds,
     ) -> None:
         cluster_id = backed_up_cluster_id(plan.snapshot)
         await self._write_journal(cluster_id, {name: source.snapshot.id for name, source in plan.volumes.items()})
         directory = self.layout.create_upload_dir()
         try:
-            volumes = (self._restore_volume(source, report) for source in pending)
-            await _run_concurrently([self._download_blobs(plan, directory, report), *volumes])
+            volumes = (self._restore_volume(source, report, space) for source in pending)
+            await _run_concurrently([self._download_blobs(plan, directory, report, space), *volumes])
             # Last, because the registry soon releases blobs that no manager has assigned to this node.
             blobs = await self._store_blobs(directory / BLOBS_DIR)
         finally:
@@ -152,16 +161,22 @@ class ClusterRecovery:
             }
         )
 
-    async def _restore_volume(self, source: VolumeSource, report: ReportProgress) -> None:
+    async def _restore_volume(self, source: VolumeSource, report: ReportProgress, space: _SpaceNeeds) -> None:
         (repository, snapshots), snapshot = source
-        async with aclosing(self.backups.restore_snapshot(repository, snapshot, snapshots)) as messages:
+        restoring = self.backups.restore_snapshot(
+            repository, snapshot, snapshots, size=space.size, use_reserve=space.use_reserve
+        )
+        async with aclosing(restoring) as messages:
             async for message in messages:
                 if "id" in message:  # the summary already has the content of the closing sentence
                     await report(message)
 
-    async def _download_blobs(self, plan: RecoveryPlan, directory: Path, report: ReportProgress) -> None:
+    async def _download_blobs(
+        self, plan: RecoveryPlan, directory: Path, report: ReportProgress, space: _SpaceNeeds
+    ) -> None:
         await report(progress_message(_IMAGES, "Restoring"))
-        async with aclosing(plan.repository.extract(plan.snapshot, directory)) as messages:
+        extracting = plan.repository.extract(plan.snapshot, directory, size=space.size, use_reserve=space.use_reserve)
+        async with aclosing(extracting) as messages:
             async for message in messages:
                 await report({**message, "id": _IMAGES})
         await asyncio.to_thread(_verify_blobs, directory / BLOBS_DIR)
@@ -214,12 +229,13 @@ async def _run_concurrently(jobs: Sequence[Coroutine[Any, Any, T]]) -> list[T]:
     return [task.result() for task in tasks]
 
 
-def _summarize_plan(plan: RecoveryPlan, size: int) -> RecoverySummary:
+def _summarize_plan(plan: RecoveryPlan, size: int, space_warning: str) -> RecoverySummary:
     return RecoverySummary(
         cluster_id=backed_up_cluster_id(plan.snapshot),
         time=plan.snapshot.time,
         counts=plan.counts,
         size=size,
+        space_warning=space_warning,
         backup_id=plan.backup_id,
         other_backup_ids=plan.other_backup_ids,
         volumes=[

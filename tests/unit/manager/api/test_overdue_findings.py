@@ -91,3 +91,12 @@ async def test_repository_sync_keeps_its_released_text(manager: Api) -> None:
     duties = [changed(each, last_success_at=EPOCH) for each in overdue(Duty.REPOSITORY_SYNC, "spare")]
     [text] = await report(manager, Shop(manager.store.view()).node(description__overdue_duties=duties))
     assert "failed to sync backup target spare between its nodes or to remove expired backups: it hangs" in text
+
+
+async def test_overdue_backup_names_the_volume_that_it_waits_for(manager: Api) -> None:
+    shop = Shop(manager.store.view())
+    state = VolumeState(epoch=1, backed_up_at=shop.now - 3 * HOUR, backup_waits_for="shop_media")
+    placement = shop.primary_state(state, spec__backup=BackupSchedule(to="s3", every=3600 * SECOND))
+
+    (text,) = await report(manager, placement, stack="shop")
+    assert "is overdue, and it waits for the backup of volume shop_media" in text

@@ -1,7 +1,8 @@
 """Tests scheduled backups in virtual time against a fake repository: which volumes are backed up, when, and how failures are retried."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from itertools import pairwise
 from pathlib import Path
@@ -13,13 +14,14 @@ from msgspec import json
 from msgspec.structs import replace
 
 from common.aio.duties import report_progress, start_duty_ledger
-from common.errors import Conflict, Unavailable
+from common.errors import Conflict, NoSpace, Unavailable
 from common.model import BackupSchedule, Target, VolumePlacement, VolumePlacementSpec
 from tests.harness.virtual_time import VirtualTimeLoop, run
 from worker.storage.backups.operations import BackupOperations
 from worker.storage.backups.retention import MAX_LOCK_RETRIES
 from worker.storage.backups.scheduler import BackupScheduler
 from worker.storage.backups.snapshots import BackupSnapshot
+from worker.storage.backups.staging import StagingCopies
 from worker.storage.backups.targets import BackupTargetStore
 from worker.storage.backups.timing import BackupStatus
 
@@ -41,6 +43,10 @@ class FakeRepository:
         self.broken = False
         self.faults: dict[str, Callable[[], Awaitable[object]]] = {}  # by volume; runs during its backup
         self.lock_conflicts = 0
+        self.upload_hours: dict[str, float] = {}  # by volume
+        self.uploading: set[str] = set()
+        self.max_staging_copies = 10
+        self._staging_copies = StagingCopies()
         self.on_backup: Callable[[], None] = lambda: None
         self.clock = clock
         self.lineage = "a"  # of all volumes; earlier backups have the lineage "a"
@@ -74,11 +80,27 @@ class FakeRepository:
             raise Unavailable("connection lost")
         if name in self.faults:
             await self.faults[name]()
+        async with self._staging_copies.track(name, self._stage(name)):
+            for _ in range(round(self.upload_hours.get(name, 0) * 10)):
+                yield {"status": "Saving"}
+                await asyncio.sleep(HOUR / 10)
+                report_progress()
         self.on_backup()
         self.backups.append((name, round((self.clock() - START) / HOUR, 2)))
         yield {"aux": {"Size": 7}}
 
+    @asynccontextmanager
+    async def _stage(self, name: str) -> AsyncIterator[Any]:
+        if len(self.uploading) >= self.max_staging_copies:
+            raise NoSpace("no space for the staging copy")
+        self.uploading.add(name)
+        try:
+            yield None
+        finally:
+            self.uploading.remove(name)
+
     async def apply_retention(self, name: str, location: str, keep: Mapping[str, int]) -> None:
+        assert not self.uploading, "retention needs the exclusive lock"
         if self.lock_conflicts:
             self.lock_conflicts -= 1
             raise Conflict("the repository is locked by another node")
@@ -313,6 +335,59 @@ def test_backups_to_one_target_run_one_at_a_time(tmp_path: Path) -> None:
         start().set_desired({name: make_placement(name) for name in repository.faults}, OFFSITE)
         await hours(2.5)
         assert repository.backups == [("data", 1.0), ("other", 2.0)]
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_long_upload_lets_other_backups_run_and_postpones_their_retention(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        repository.upload_hours = {"data": 5}
+        scheduler = start()
+        scheduler.set_desired(
+            {"data": make_placement("data", hours=24), "other": make_placement("other", hours=1)}, OFFSITE
+        )
+        await hours(4.9)
+        assert repository.backups[0] == ("other", 0.01)
+        assert len(repository.backups) >= 5
+        assert (repository.retention_calls, scheduler.list_waits()) == ([], {})
+
+        await hours(0.11)
+        assert {name for name, _ in repository.retention_calls} == {"data", "other"}
+        assert [active.status.error for active in scheduler.active_plans().values()] == ["", ""]
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_backup_without_room_for_its_copy_waits_for_the_upload_and_names_it(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        ledger = start_duty_ledger()
+        repository.upload_hours = {"data": 2}
+        repository.max_staging_copies = 1
+        scheduler = start()
+        scheduler.set_desired({name: make_placement(name, hours=24) for name in ("data", "other")}, OFFSITE)
+        await hours(1)
+        assert scheduler.list_waits() == {"other": "data"}
+        assert scheduler.active_plans()["other"].status.error == ""
+        assert "other" not in [overdue.subject for overdue in ledger.list_overdue()]
+
+        await hours(1.1)
+        assert (repository.backups, scheduler.list_waits()) == ([("data", 2.0), ("other", 2.0)], {})
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_uploads_that_always_overlap_do_not_prevent_retention(tmp_path: Path) -> None:
+    async def scenario(
+        repository: FakeRepository, start: Callable[[], BackupScheduler], hours: Callable[[float], Awaitable[None]]
+    ) -> None:
+        repository.upload_hours = {"data": 3.1, "other": 4.3}
+        start().set_desired({name: make_placement(name, hours=1) for name in repository.upload_hours}, OFFSITE)
+        await hours(40)
+        assert {name for name, _ in repository.retention_calls} == {"data", "other"}
 
     run_scenario(tmp_path, scenario)
 
