@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +13,7 @@ import click
 from cli.api.errors import ApiError, CliError
 from cli.api.urls import object_path
 from cli.commands.volume.in_place import cancel_restore, follow_restore, restore_in_place
-from cli.commands.volume.restore_warnings import confirm_restore, print_warning, use_reserve_option
+from cli.commands.volume.restore_warnings import confirm_restore, use_reserve_option
 from cli.escape import echo, escape_control_chars
 from cli.flags.command import ShoalCommand
 from cli.flags.shared import list_format_option, no_progress_option, quiet_option
@@ -76,7 +76,7 @@ def _post_with_progress(
     request: dict[str, Any],
     *,
     quiet: bool = False,
-    on_warning: Callable[[str], None] = print_warning,
+    hide_warnings: bool = False,
 ) -> dict[str, Any]:
     """Send a request, print its progress, and return the result in its `aux` messages."""
 
@@ -84,8 +84,8 @@ def _post_with_progress(
 
     def collect_result(message: dict[str, Any]) -> dict[str, Any]:
         result.update(message.get("aux") or {})
-        if warning := message.get("warning"):
-            on_warning(warning)
+        if hide_warnings:
+            message.pop("warning", None)
         return message
 
     with session.client.stream(
@@ -303,10 +303,8 @@ def restore(
     is_confirmed = confirm_restore(session.client, request)
     if in_place:
         restore_in_place(session.client, request, quiet=quiet, is_confirmed=is_confirmed)
-    elif is_confirmed:
-        _post_with_progress(session, "restore", request, quiet=quiet, on_warning=lambda _: None)
     else:
-        _post_with_progress(session, "restore", request, quiet=quiet)
+        _post_with_progress(session, "restore", request, quiet=quiet, hide_warnings=is_confirmed)
 
 
 @click.command(
