@@ -41,7 +41,8 @@ def describe_local_node(settings: DaemonSettings) -> NodeDescription:
         runtimes=[*available_runtimes(settings)],
         subnets=routed_host_subnets(),
         engine=EngineDescription(engine_version=NODE_VERSION, labels=labels, plugins=plugins),
-        is_server=not settings.dev and settings.is_installed and is_server(),
+        # With another root, even the installed daemon has always served the automatic routes, on which clients may rely.
+        is_server=not settings.dev and not settings.instance_suffix and is_server(),
         is_development=settings.dev,
         features=SUPPORTED_FEATURES,
         exposes_all_containers=settings.managers_reach == "all",
