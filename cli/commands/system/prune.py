@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -28,7 +27,7 @@ from cli.stack.confirm.announce import announce_remote_target
 from common.text.sizes import format_size
 
 if TYPE_CHECKING:
-    from common.responses.registry import GarbageCollectionJson, PrunedImagesJson
+    from common.responses.registry import GarbageCollectionJson
 
 _COLLECT_PATH = "/shoal/v1/registry/collect"
 
@@ -87,8 +86,8 @@ def _describe_old_builds(session: CliSession) -> str:
 
 def _prune_old_builds(session: CliSession) -> int:
     """Return the number of bytes freed."""
-    report: PrunedImagesJson = delete_unpacked_builds(session.client)
-    _print_removed("Images", report)
+    report = delete_unpacked_builds(session.client)
+    _print_removed("Images", {"ImagesDeleted": report["ImagesDeleted"]})
     return report["SpaceReclaimed"] + delete_registry_builds(session.client)
 
 
@@ -111,7 +110,7 @@ def _prune_requests(
     return steps
 
 
-def _print_removed(title: str, report: Mapping[str, Any]) -> None:
+def _print_removed(title: str, report: dict[str, Any]) -> None:
     removed = report.get(f"{title}Deleted") or []
     if not removed:
         return
