@@ -1,10 +1,11 @@
-"""Takes servers of each host profile through a user's first hour."""
+"""Takes servers of each host profile through a user's first hour, and a development node through a laptop's networks."""
 
 import random
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from examples.lab.host import Host
 from examples.lab.layout import OUTSIDE, OUTSIDE6, LabError
 from examples.lab.profiles.conditions import PRIVATE_INTERFACE, PROFILES, SMALL_MTU, reload_provider_sysctls
+from examples.lab.profiles.laptop import INTERNET, join_wifi, leave_wifi
 from tests.harness.images import BUSYBOX
 from tests.harness.pebble import pebble
 from tests.harness.servers import Servers, bare_servers
@@ -20,6 +22,7 @@ from tests.harness.wait import until
 pytestmark = pytest.mark.slow
 # These do not concern the network between servers.
 SINGLE_SERVER_PROFILES = ("loopback-resolver", "forwarding-off-on-reload", "sid-programs")
+LAPTOP_PROFILES = ("full-tunnel-vpn", "changing-wifi")
 RELEASES = "opt/shoal/releases"
 SITE = "shop.example.com"
 MIRROR = "mirror.example.com"
@@ -52,7 +55,7 @@ def release_cache(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("releases")
 
 
-@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize("profile", [name for name in PROFILES if name not in LAPTOP_PROFILES])
 def test_first_hour(profile: str, tmp_path: Path, release_cache: Path) -> None:
     count = 1 if profile in SINGLE_SERVER_PROFILES else 2
     with bare_servers(count, profile=profile) as servers, internet(servers, tmp_path) as acme_options:
@@ -90,7 +93,74 @@ def test_first_hour(profile: str, tmp_path: Path, release_cache: Path) -> None:
         )
 
 
-def create_cluster(servers: Servers, release_cache: Path) -> None:
+def test_development_node_starts_builds_and_serves_under_a_vpn(tmp_path: Path, release_cache: Path) -> None:
+    with bare_servers(1, profile="full-tunnel-vpn") as servers, internet(servers, tmp_path, mirror=INTERNET):
+        (host,) = servers.hosts
+        assert " tun0 " in host.run("ip", "route", "get", INTERNET)
+        create_cluster(servers, release_cache, "--dev")
+        deploy_development_site(servers)
+
+        host.docker("network", "create", "tests")
+        for network in ("bridge", "tests"):
+            host.docker("run", "--detach", "--name", network, "--network", network, "shop-web")
+        assert_containers_download(host, "shop_web", "bridge", "tests")
+        assert curl(servers, f"http://{host.ip}:8080/package").stdout == PACKAGE
+        servers.laptop.shoal("status")
+
+
+def test_containers_follow_a_development_node_to_other_networks(tmp_path: Path, release_cache: Path) -> None:
+    with bare_servers(1, profile="changing-wifi") as servers, internet(servers, tmp_path, mirror=INTERNET):
+        (host,) = servers.hosts
+        create_cluster(servers, release_cache, "--dev")
+        join_wifi(host, 1)
+        deploy_development_site(servers)
+        for network in ("bridge", "host"):
+            options = ("--name", network, "--network", network, "--restart", "always")
+            host.docker("run", "--detach", *options, "shop-web", "sleep", "infinity")
+        host.docker("run", "--detach", "--name", "own", "--dns", "192.0.2.53", "shop-web")
+        host.docker("run", "--detach", "--name", "edited", "shop-web")
+        host.docker("exec", "edited", "sh", "-c", "echo nameserver 192.0.2.54 >/etc/resolv.conf")
+        containers = host.docker("ps", "--quiet")
+
+        leave_wifi(host)
+        join_wifi(host, 2)
+        assert_containers_download(host, "shop_web", "bridge", "host")
+        assert host.docker("exec", "own", "cat", "/etc/resolv.conf") == "nameserver 192.0.2.53\n"
+        assert host.docker("exec", "edited", "cat", "/etc/resolv.conf") == "nameserver 192.0.2.54\n"
+        assert host.docker("ps", "--quiet") == containers
+
+        servers.shut_down(host)
+        servers.boot(host)
+        until(lambda: host.answers() and len(host.docker("ps", "--quiet").split()) == 3, "the containers start offline")
+        assert not host.run("cat", "/etc/resolv.conf")
+        containers = host.docker("ps", "--quiet")
+
+        join_wifi(host, 3)
+        assert_containers_download(host, "shop_web", "bridge", "host")
+        assert host.docker("ps", "--quiet") == containers
+
+
+def deploy_development_site(servers: Servers) -> None:
+    """Deploy production's compose file, whose hostname does not lead to the laptop."""
+    write_project(servers.laptop.directory, task_node=servers.hosts[0].name)
+    servers.laptop.shoal("web", "update", "--acme", "https://127.0.0.1:9/directory")
+    servers.laptop.shoal("up", "--wait")
+
+
+def assert_containers_download(host: Host, *names: str) -> None:
+    def can_download(container: str) -> bool:
+        try:
+            host.docker("exec", container, "sh", "-c", f"timeout 5 wget -qO - {PACKAGE_URL} | cmp - /www/package")
+        except LabError:
+            return False
+        return True
+
+    for name in names:
+        container = host.docker("ps", "--quiet", "--filter", f"name={name}").strip()
+        until(partial(can_download, container), f"container {name} resolves the mirror and downloads from it", every=1)
+
+
+def create_cluster(servers: Servers, release_cache: Path, *flags: str) -> None:
     """Run `cluster create`. Only the first servers with each Python run pip, and later ones get a copy of its result."""
     first = servers.hosts[0]
     cached = release_cache / (first.root / "usr/bin/python3").readlink().name
@@ -100,7 +170,7 @@ def create_cluster(servers: Servers, release_cache: Path) -> None:
 
     logins = [f"admin@{public_address(host)}" for host in servers.hosts]
     options = ["--advertise-addr", PRIVATE_INTERFACE] if first.profile == "late-private-interface" else []
-    servers.laptop.shoal("cluster", "create", *options, *logins)
+    servers.laptop.shoal("cluster", "create", *flags, *options, *logins)
 
     if not cached.exists():
         shutil.copytree(first.root / RELEASES, cached, symlinks=True)
@@ -135,8 +205,11 @@ def list_task_mtus(servers: Servers) -> list[str]:
 
 
 @contextmanager
-def internet(servers: Servers, directory: Path) -> Iterator[list[str]]:
-    """Run a name server, a package mirror and an ACME CA on the bridge. Yields the options of `web update` for that CA."""
+def internet(servers: Servers, directory: Path, mirror: str = "") -> Iterator[list[str]]:
+    """Run a name server, a package mirror and an ACME CA on the bridge. Yields the options of `web update` for that CA.
+
+    With `mirror`, both the mirror and the site resolve to that address.
+    """
     (directory / "package").write_text(PACKAGE)
     servers.lab.outside(str(BUSYBOX), "httpd", "-p", "8000", "-h", str(directory))
 
@@ -145,8 +218,8 @@ def internet(servers: Servers, directory: Path) -> Iterator[list[str]]:
     with pebble(directory, prefix=bridge, address=OUTSIDE if has_ipv4(host) else OUTSIDE6, dns=53) as ca:
         ca.configure_dns("set-default-ipv4", ip="")
         record_request = "add-a" if has_ipv4(host) else "add-aaaa"
-        ca.configure_dns(record_request, host=MIRROR, addresses=[ca.address])
-        ca.configure_dns(record_request, host=SITE, addresses=[public_address(host).strip("[]")])
+        ca.configure_dns(record_request, host=MIRROR, addresses=[mirror or ca.address])
+        ca.configure_dns(record_request, host=SITE, addresses=[mirror or public_address(host).strip("[]")])
 
         roots = directory / "roots.pem"
         roots.write_text(ca.roots)

@@ -1,1 +1,1 @@
-"""Gives lab hosts the conditions of rented servers. conditions.py defines the profiles, and `Host.apply_profile` applies one."""
+"""Gives lab hosts the conditions of rented servers and laptops. conditions.py lists them, and `Host.apply_profile` applies one."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from examples.lab.layout import BRIDGE, OUTSIDE, OUTSIDE6
 from examples.lab.nat import nat_setup_script
+from examples.lab.profiles.dns import build_forwarder_command, set_nameserver
+from examples.lab.profiles.laptop import connect_vpn, start_offline
 from examples.lab.profiles.sid import ensure_sid_programs
 
 if TYPE_CHECKING:
@@ -46,12 +46,12 @@ def _reduce_mtu(host: Host) -> None:
 
 def _remove_ipv4(host: Host) -> None:
     host.run("ip", "-4", "address", "flush", "dev", "eth0")
-    _set_nameserver(host, OUTSIDE6)
+    set_nameserver(host, OUTSIDE6)
 
 
 def _start_loopback_resolver(host: Host) -> None:
-    host.run(sys.executable, "-I", "-S", str(Path(__file__).with_name("resolver.py")), OUTSIDE)
-    _set_nameserver(host, "127.0.0.1")
+    host.run(*build_forwarder_command("127.0.0.1"))
+    set_nameserver(host, "127.0.0.1")
 
 
 def _disable_forwarding_on_reload(host: Host) -> None:
@@ -81,15 +81,11 @@ PROFILES: dict[str, Callable[[Host], None]] = {
     "loopback-resolver": _start_loopback_resolver,
     "forwarding-off-on-reload": _disable_forwarding_on_reload,
     "sid-programs": _mount_sid_programs,
+    "full-tunnel-vpn": connect_vpn,
+    "changing-wifi": start_offline,
 }
 
 
 def configure_host(host: Host, profile: str) -> None:
-    _set_nameserver(host, OUTSIDE)
+    set_nameserver(host, OUTSIDE)
     PROFILES[profile](host)
-
-
-def _set_nameserver(host: Host, address: str) -> None:
-    file = host.root / "etc/resolv.conf"
-    file.unlink(missing_ok=True)  # a symbolic link could point to this machine's file
-    file.write_text(f"nameserver {address}\n")

@@ -1,4 +1,4 @@
-"""Forwards DNS queries over UDP from 127.0.0.1 to another server, like dnsmasq: `resolver.py SERVER`. Detaches once it listens."""
+"""Forwards DNS queries over UDP to another server, like dnsmasq: `resolver.py ADDRESS SERVER`. Detaches once it listens."""
 
 import os
 import socket
@@ -14,12 +14,12 @@ class _QueryForwarder(socketserver.DatagramRequestHandler):
     def handle(self) -> None:
         with socket.socket(type=socket.SOCK_DGRAM) as upstream:
             upstream.settimeout(_UPSTREAM_TIMEOUT)
-            upstream.sendto(self.rfile.read(), (sys.argv[1], _DNS_PORT))
+            upstream.sendto(self.rfile.read(), (sys.argv[2], _DNS_PORT))
             self.wfile.write(upstream.recv(_MAX_MESSAGE_SIZE))
 
 
 def main() -> None:
-    server = socketserver.ThreadingUDPServer(("127.0.0.1", _DNS_PORT), _QueryForwarder)
+    server = socketserver.ThreadingUDPServer((sys.argv[1], _DNS_PORT), _QueryForwarder)
     if os.fork():
         return
 

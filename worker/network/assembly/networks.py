@@ -63,7 +63,7 @@ from worker.network.firewall.vxlan_senders import VxlanSenders, detect_source_ad
 from worker.network.kernel import namespaces
 from worker.network.kernel.namespaces import NetnsThreadPool
 from worker.network.kernel.netlink import NetlinkSocket
-from worker.network.kernel.rtnl import routed_subnets
+from worker.network.kernel.rtnl import list_prefixed_addresses, routed_subnets
 from worker.network.liveness.connections import TaskConnections
 from worker.network.model import options
 from worker.network.model.catalog import NetworkCatalog
@@ -527,12 +527,14 @@ class LocalNetworkManager:
         now = datetime.now(UTC)
         with NetlinkSocket() as sock:
             routed = list(routed_subnets(sock))
+            connected = [interface.network for _, interface in list_prefixed_addresses(sock)]
         ipam = resolve_ipam(
             spec.ipam,
             options.enabled_ip_versions(spec),
             pools=[*self._settings.address_pools, *self._settings.ipv6_pools],
             used=self._catalog.subnets(),
             routed=routed,
+            connected=connected,
         )
         return Network(id=random_hex_id(), created_at=now, updated_at=now, spec=spec, ipam=ipam)
 

@@ -1,4 +1,4 @@
-"""Follows the host's forwarding sysctls, its uplinks and the interface that carries overlay traffic, and reports what it cannot repair.
+"""Follows the host's forwarding sysctls, uplinks, DNS servers and interface for overlay traffic, and reports what it cannot repair.
 
 It polls, because the kernel announces no change of the bridge sysctls. Only the uplinks are followed through announcements. No repair
 restarts a container or needs a manager. Choosing another address for the node is up to worker/membership.
@@ -22,6 +22,7 @@ from common.model import NodeDescription
 from common.net.mtu import MIN_IPV6_MTU
 from worker.network.base import LocalNodeInfo
 from worker.network.doctor.foreign_firewalls import list_routed_networks
+from worker.network.doctor.host_dns import HostDnsFollower
 from worker.network.firewall.host_forwarding import HostForwarding
 from worker.network.kernel import links
 from worker.network.kernel.namespaces import NetnsThreadPool
@@ -64,6 +65,7 @@ class HostNetworkWatcher:
         self._last_problem = ""
         self._underlay_error = ""
         self._forwarding_error = ""
+        self._host_dns = HostDnsFollower(self.sandboxes)
 
     def describe(self, node: NodeDescription) -> NodeDescription:
         interface_error = node.interface_error or self._underlay_error
@@ -85,6 +87,8 @@ class HostNetworkWatcher:
                 await monitor.wait()
 
     async def check(self) -> None:
+        await self._host_dns.check()
+
         error = await self._restore_forwarding()
         if error and error != self._forwarding_error:
             log.error("failed to restore forwarding", error=error)

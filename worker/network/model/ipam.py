@@ -6,6 +6,7 @@ Allocations are kept only in memory. Callers supply what is already in use, from
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_interface, ip_network
 
 from common.errors import Forbidden, InvalidArgument, Unavailable, Unsupported
@@ -106,13 +107,14 @@ def resolve_ipam(
     *,
     pools: Sequence[str],
     used: Iterable[Subnet],
-    routed: Iterable[Subnet],
+    routed: Sequence[Subnet],
+    connected: Sequence[Subnet] = (),
 ) -> IPAM:
     """Validate the requested IPAM config and complete it, so that each IP version has a subnet and each subnet has a gateway.
 
-    `pools` are "base:prefix length" strings. `used` holds other networks' subnets. `routed` holds the host's routes; automatically
-    chosen subnets avoid them, but requested subnets may overlap them. Raises InvalidArgument, Forbidden (overlap) or Unavailable
-    (pools exhausted).
+    `pools` are "base:prefix length" strings. `used` holds other networks' subnets. Automatically chosen subnets avoid the
+    host's directly `connected` networks, and if possible its other routes, which are in `routed`. Requested subnets may overlap
+    both. Raises InvalidArgument, Forbidden (overlap) or Unavailable (pools exhausted).
     """
     spec = spec or IPAM()
     if spec.driver not in ("", "default"):
@@ -132,12 +134,23 @@ def resolve_ipam(
         chosen.append(checked)
     _check_subnets_given(spec.config)
     _check_ip_versions(chosen, versions)
-    busy = [*others, *routed]
+    busy = [*others, *connected]
     for version in sorted(set(versions) - {ip_network(c.subnet).version for c in chosen}):
-        subnet = choose_subnet(pools, version, busy)
+        subnet = _choose_least_routed_subnet(pools, version, busy, routed)
         busy.append(subnet)
         chosen.append(_normalize_pool(IPAMPool(subnet=str(subnet))))
     return IPAM(driver="default", options=spec.options, config=chosen)
+
+
+def _choose_least_routed_subnet(
+    pools: Sequence[str], version: int, busy: Sequence[Subnet], routed: Sequence[Subnet]
+) -> Subnet:
+    """Avoid `busy`, and as many routes as possible. The widest are given up first: a VPN's 0.0.0.0/1 covers every pool."""
+    for shortest_prefix in sorted({route.prefixlen for route in routed if route.version == version}):
+        avoided = [route for route in routed if route.prefixlen >= shortest_prefix]
+        with suppress(Unavailable):
+            return choose_subnet(pools, version, [*busy, *avoided])
+    return choose_subnet(pools, version, busy)
 
 
 def choose_subnet(pools: Sequence[str], version: int, busy: Sequence[Subnet]) -> Subnet:

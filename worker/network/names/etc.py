@@ -13,6 +13,8 @@ from worker.network.model.records import NetworkEndpoint, NetworkRecordStore, pa
 from worker.network.names import files
 from worker.network.names.files import ResolvConf
 
+_GENERATED_RESOLV_CONF = "resolv.conf.generated"  # what Shoal last wrote; versions before 0.8.0 kept no such copy
+
 
 class ContainerEtcFiles:
     def __init__(self, settings: DaemonSettings, records: NetworkRecordStore) -> None:
@@ -34,18 +36,37 @@ class ContainerEtcFiles:
         directory = self._records.etc_dir(spec.container_id)
         directory.mkdir(exist_ok=True)
         files.write_etc_file(directory / "hostname", spec.hostname + "\n")
-        files.write_etc_file(directory / "resolv.conf", self._render_resolv_conf(spec, networks, mode))
+        resolv_conf = files.render_resolv_conf(self._build_resolv_conf(spec, networks, mode))
+        files.write_etc_file(directory / "resolv.conf", resolv_conf)
+        files.write_etc_file(directory / _GENERATED_RESOLV_CONF, resolv_conf)
         files.write_etc_file(directory / "hosts", self._render_hosts(spec, endpoints, networks, mode))
 
-    def _render_resolv_conf(self, spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> str:
+    def refresh_resolv_conf(self, spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> None:
+        """Rewrite a running container's resolv.conf, unless the container has edited it, as a VPN client does."""
+        resolver = self._build_resolv_conf(spec, networks, mode)
+        if not resolver.servers:
+            return
+
+        directory = self._records.etc_dir(spec.container_id)
+        desired = files.render_resolv_conf(resolver)
+        generated = files.read_etc_file(directory / _GENERATED_RESOLV_CONF)
+        if desired == generated:
+            return
+
+        current = files.read_etc_file(directory / "resolv.conf")
+        is_unedited = bool(generated) and current == generated
+        if is_unedited:
+            files.write_etc_file(directory / "resolv.conf", desired)
+        if is_unedited or current == desired:
+            files.write_etc_file(directory / _GENERATED_RESOLV_CONF, desired)
+
+    def _build_resolv_conf(self, spec: NetworkSandboxSpec, networks: Sequence[LiveNetwork], mode: str) -> ResolvConf:
         if spec.embedded_dns or any(network.embedded_dns for network in networks):
-            resolver = files.with_embedded_dns(self.effective_resolv_conf(spec))
-        elif mode == "host":
-            resolver = self.effective_resolv_conf(spec)
-        else:
-            host = files.bypass_stub_resolver(files.read_host_resolv_conf())
-            resolver = files.without_loopback_servers(self._apply_overrides(host, spec))
-        return files.render_resolv_conf(resolver)
+            return files.with_embedded_dns(self.effective_resolv_conf(spec))
+        if mode == "host":
+            return self.effective_resolv_conf(spec)
+        host = files.bypass_stub_resolver(files.read_host_resolv_conf())
+        return files.without_loopback_servers(self._apply_overrides(host, spec))
 
     def _render_hosts(
         self, spec: NetworkSandboxSpec, endpoints: Sequence[NetworkEndpoint], networks: Sequence[LiveNetwork], mode: str

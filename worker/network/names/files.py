@@ -22,6 +22,7 @@ HOST_GATEWAY = "host-gateway"
 HOST_RESOLV_CONF = "/etc/resolv.conf"
 SYSTEMD_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 _SYSTEMD_STUB_ADDRESS = "127.0.0.53"
+_MAX_FILE_SIZE = 64 << 10
 _DEFAULT_HOSTS = """127.0.0.1\tlocalhost
 ::1\tlocalhost ip6-localhost ip6-loopback
 fe00::\tip6-localnet
@@ -56,14 +57,14 @@ def parse_resolv_conf(text: str) -> ResolvConf:
 
 
 def read_host_resolv_conf() -> ResolvConf:
-    return parse_resolv_conf(_read(HOST_RESOLV_CONF))
+    return parse_resolv_conf(read_etc_file(HOST_RESOLV_CONF))
 
 
 def bypass_stub_resolver(host: ResolvConf) -> ResolvConf:
-    """Replace systemd-resolved's stub with its current upstream servers, which become stale when the host changes networks."""
+    """Replace systemd-resolved's stub with its current upstream servers."""
     if host.servers != (_SYSTEMD_STUB_ADDRESS,):
         return host
-    upstream = parse_resolv_conf(_read(SYSTEMD_RESOLV_CONF))
+    upstream = parse_resolv_conf(read_etc_file(SYSTEMD_RESOLV_CONF))
     return upstream if upstream.servers else host
 
 
@@ -154,9 +155,10 @@ def write_etc_file(path: Path, text: str) -> None:
     write_in_place(path, text.encode(), 0o644)
 
 
-def _read(path: str) -> str:
+def read_etc_file(path: str | Path) -> str:
+    """Return "" if the file cannot be read. A container can make its own files arbitrarily large."""
     try:
         with open(path, "rb", buffering=0) as file:
-            return file.readall().decode(errors="replace")
+            return file.read(_MAX_FILE_SIZE).decode(errors="replace")
     except OSError:
         return ""

@@ -73,6 +73,10 @@ class SandboxDns:
             self.vips.set_sandbox_networks(after.id, _network_ids(after))
         await self.resolver.flush()
 
+    def refresh_upstream_servers(self, record: SandboxRecord) -> None:
+        if self.resolver.is_serving(record.id):
+            self.resolver.update_sandbox(record.id, self._build_config(record))
+
     def rename(self, before: SandboxRecord, after: SandboxRecord) -> None:
         self._unregister(before)
         self.register(after)

@@ -203,6 +203,12 @@ class NetworkSandboxes:
             self.records.save_sandbox(after)
             self.etc.write(after.spec, after.endpoints, self._networks(after), after.mode)
 
+    def refresh_dns(self, container_id: str) -> None:
+        """Apply the host's current DNS configuration. Do nothing if the container has no sandbox."""
+        if (record := self._by_container.get(container_id)) is not None:
+            self.dns.refresh_upstream_servers(record)
+            self.etc.refresh_resolv_conf(record.spec, self._networks(record), record.mode)
+
     def desired_interfaces(self, container_id: str) -> list[SandboxInterfaceSpec] | None:
         """Return the desired interfaces, or None if the sandbox is not in bridge mode, is not ready or has a network not yet set up."""
         record = self._by_container.get(container_id)

@@ -91,6 +91,28 @@ def test_two_subnets_of_one_network_must_not_overlap() -> None:
         completed_ipam(IPAMPool(subnet="10.0.0.0/16"), IPAMPool(subnet="10.0.1.0/24"))
 
 
+@pytest.mark.parametrize(
+    ("routed", "connected", "expected"),
+    [
+        (["0.0.0.0/1", "128.0.0.0/1"], [], "172.17.0.0/16"),
+        (["0.0.0.0/1", "128.0.0.0/1", "172.17.0.0/16"], [], "172.18.0.0/16"),
+        (["172.16.0.0/12", "192.168.0.0/16"], [], "172.17.0.0/16"),
+        (["0.0.0.0/1", "128.0.0.0/1"], ["172.16.0.0/12"], "192.168.0.0/20"),
+        (["172.16.0.0/12"], [], "192.168.0.0/20"),
+    ],
+)
+def test_subnet_gives_up_the_widest_routes_first(routed: list[str], connected: list[str], expected: str) -> None:
+    routes = [*map(ip_network, routed + connected)]
+    ipam = resolve_ipam(None, (4,), pools=POOLS, used=(), routed=routes, connected=[*map(ip_network, connected)])
+    assert [pool.subnet for pool in ipam.config] == [expected]
+
+
+def test_subnet_never_overlaps_a_directly_connected_network() -> None:
+    connected = [ip_network("172.16.0.0/12"), ip_network("192.168.0.0/16")]
+    with pytest.raises(Unavailable, match="fully subnetted"):
+        resolve_ipam(None, (4,), pools=POOLS, used=(), routed=connected, connected=connected)
+
+
 def test_other_drivers_and_options_are_refused() -> None:
     for config in (IPAM(driver="dhcp"), IPAM(options={"a": "b"})):
         with pytest.raises(Unsupported):
