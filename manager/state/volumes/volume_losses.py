@@ -210,10 +210,11 @@ def _suggest_backup(name: str, loss: VolumeLoss) -> str:
     """Return how to restore a backup, or "" unless the volume started empty or a backup is known to be newer than its data."""
     if loss.from_backup or loss.is_restored or loss.diverged_replica:
         return ""
+
+    # Backups from after the loss lack the lost data too.
+    command = f"shoal volume restore {name} --in-place --at {loss.at:%Y-%m-%dT%H:%M:%SZ}"
     if loss.replica_taken_at == EPOCH:
-        return f"restore a backup with `shoal volume restore {name} --in-place`"
+        return f"restore a backup with `{command}`"
     if loss.backed_up_at <= loss.replica_taken_at + MAX_BACKUP_REPLICA_AGE:
         return ""
-    # Later backups hold the replica's data, so the newest one does not help.
-    command = f"shoal volume restore {name} --in-place --at {loss.at:%Y-%m-%dT%H:%M:%SZ}"
     return f"the backup of {loss.backed_up_at:{_TIME_FORMAT}} is newer: replace the current data with `{command}`"

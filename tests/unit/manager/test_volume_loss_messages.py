@@ -37,7 +37,7 @@ async def test_restore_is_advised_only_if_no_replica_is_left(replica: str, is_lo
         (360, 360, True, ""),
         (360, 1, True, ""),  # the user chose an earlier backup
         (360, 60, False, "`shoal volume restore db --in-place --at 2026-01-01T00:00:00Z`"),
-        (None, 360, False, "`shoal volume restore db --in-place`"),
+        (None, 360, False, "`shoal volume restore db --in-place --at 2026-01-01T00:00:00Z`"),
     ],
 )
 async def test_backup_is_advised_only_if_it_is_newer_than_the_data(
