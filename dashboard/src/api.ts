@@ -58,14 +58,19 @@ export async function sendJson<T = void>(method: "POST" | "PUT" | "DELETE", path
   return (text ? JSON.parse(text) : undefined) as T;
 }
 
-/** Opens a WebSocket. WebSockets cannot set headers, so a ticket valid only for this connection authenticates it. */
-export async function openWebSocket(path: string): Promise<WebSocket> {
+/** Returns the URL for a request that cannot set headers. A ticket valid only for that request authenticates it. */
+export async function withTicket(path: string): Promise<URL> {
   const url = new URL(path, location.href);
   if (authorizationHeader()) {
     const target = encodeURIComponent(url.pathname + url.search);
     const { ticket } = await sendJson<{ ticket: string }>("POST", `/dashboard/ticket?for=${target}`);
     url.search += `${url.search ? "&" : "?"}ticket=${ticket}`;
   }
+  return url;
+}
+
+export async function openWebSocket(path: string): Promise<WebSocket> {
+  const url = await withTicket(path);
   url.protocol = url.protocol.replace("http", "ws");
   const socket = new WebSocket(url);
   socket.binaryType = "arraybuffer";
@@ -161,6 +166,17 @@ export async function postWithProgress(
     if (message.error) throw new ApiError(message.error, response.status);
     onProgress(message);
   }
+}
+
+/** Posts `body`, and returns the objects of a newline-delimited JSON response as they arrive. */
+export async function postForJsonLines<T>(
+  path: string,
+  body: unknown,
+  signal: AbortSignal,
+): Promise<AsyncGenerator<T>> {
+  const headers = { "Content-Type": "application/json" };
+  const response = await request(path, { method: "POST", body: JSON.stringify(body), headers, signal });
+  return parseJsonLines<T>(readBodyChunks(response));
 }
 
 async function* readBodyChunks(response: Response): AsyncGenerator<Uint8Array> {

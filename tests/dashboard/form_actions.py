@@ -104,6 +104,17 @@ FORM_ACTIONS = {
     "verify-target": FormAction(
         "volume check offsite", [FormRequest("POST /shoal/v1/volumes/check", {"Target": "offsite"})]
     ),
+    "list-backup-files": FormAction(
+        "volume files site_data --from offsite",
+        [FormRequest("POST /shoal/v1/volumes/files", {"Volume": "site_data", "Target": "offsite"})],
+    ),
+    "download-backup-file": FormAction(
+        "volume download site_data note note",
+        [
+            FormRequest("POST /shoal/v1/volumes/download", {"Volume": "site_data", "Path": "note"}),
+            FormRequest("GET /shoal/v1/volumes/download?volume=site_data&path=note"),
+        ],
+    ),
     "show-backup-schedule": FormAction("cluster backup-schedule show", [FormRequest(f"GET {CLUSTER}/backup/schedule")]),
     "set-backup-schedule": FormAction(
         "cluster backup-schedule set offsite",

@@ -9,8 +9,9 @@ import { matchesSearch, searchText } from "../ui/search-field";
 import { type Column, Table } from "../ui/table";
 import { AbsoluteTime, RelativeTime } from "../ui/time";
 import { isNarrow } from "../ui/viewport";
-import { type Volume, toUnixSeconds } from "../volumes/cluster";
+import { type Volume, primaryState, toUnixSeconds } from "../volumes/cluster";
 import "./backups.css";
+import { FilesDialog } from "./files";
 import { describeMissedPaths } from "./missed-paths";
 import { BACKUPS_PATH, type Snapshot, type Target, fetchSnapshots } from "./requests";
 import { RestoreDialog } from "./restore";
@@ -51,10 +52,18 @@ const SNAPSHOT_COLUMNS: Column<Snapshot>[] = [
   },
 ];
 
+/** Returns the node that can read a backup's files, or "" to leave the choice to the server, as for a restore. */
+function chooseReadingNode(snapshot: Snapshot, volume: Volume | undefined): string {
+  if (volume?.Home && primaryState(volume) === "ready") return "";
+  const ready = [...nodes.value.values()].filter(({ state }) => state === "ready");
+  return (ready.find(({ id }) => id === snapshot.Node) ?? ready[0])?.id ?? "";
+}
+
 function SnapshotTable({ target, volumes, only, includes = () => true, onRestored }: Props & { target: Target }) {
   const [snapshots, setSnapshots] = useState<Snapshot[] | null>(null);
   const [error, setError] = useState("");
   const [selected, setSelected] = useState<Snapshot | null>(null);
+  const [browsed, setBrowsed] = useState<Snapshot | null>(null);
   useEffect(() => {
     let isCurrent = true;
     setError("");
@@ -70,14 +79,19 @@ function SnapshotTable({ target, volumes, only, includes = () => true, onRestore
   const included = snapshots.filter(({ Volume }) => includes(Volume));
   if (!included.length) return <EmptyState title={`No backups in ${target.Name}`} />;
 
-  const restoreColumn: Column<Snapshot> = {
+  const actionsColumn: Column<Snapshot> = {
     title: "",
-    width: "104px",
+    width: isNarrow.value ? "104px" : "168px",
     numeric: true,
     cell: (snapshot) => (
-      <button class="small" aria-label={`Restore ${snapshot.ID.slice(0, 8)}`} onClick={() => setSelected(snapshot)}>
-        Restore
-      </button>
+      <span class="backups-actions">
+        <button class="small" aria-label={`Files in ${snapshot.ID.slice(0, 8)}`} onClick={() => setBrowsed(snapshot)}>
+          Files
+        </button>
+        <button class="small" aria-label={`Restore ${snapshot.ID.slice(0, 8)}`} onClick={() => setSelected(snapshot)}>
+          Restore
+        </button>
+      </span>
     ),
   };
   return (
@@ -88,12 +102,23 @@ function SnapshotTable({ target, volumes, only, includes = () => true, onRestore
         </Notice>
       ))}
       <Table
-        rowHeight={isNarrow.value ? 60 : 40}
+        rowHeight={isNarrow.value ? 68 : 40}
         label="Backups"
         rows={included.filter(({ Volume, ID }) => matchesSearch(searchText(), Volume, ID.slice(0, 8)))}
         rowKey={({ ID }) => ID}
-        columns={[...(only ? [] : [VOLUME_COLUMN]), ...SNAPSHOT_COLUMNS, restoreColumn]}
+        columns={[...(only ? [] : [VOLUME_COLUMN]), ...SNAPSHOT_COLUMNS, actionsColumn]}
       />
+      {browsed && (
+        <FilesDialog
+          snapshot={browsed}
+          target={target.Name}
+          node={chooseReadingNode(
+            browsed,
+            volumes.find(({ Name }) => Name === browsed.Volume),
+          )}
+          onClose={() => setBrowsed(null)}
+        />
+      )}
       {selected && (
         <RestoreDialog
           snapshot={selected}
