@@ -16,6 +16,7 @@ from cli.provision.nodes import gather_cluster_facts
 from cli.provision.versions import check_cluster_release
 from common.version import describe_unsupported_release
 from examples.lab.host import REPO
+from examples.lab.layout import LabError
 from tests.harness.file_watch import running_watch, write_project_file
 from tests.harness.images import archive, busybox_archive, busybox_layer, layer
 from tests.harness.lab import call_host_api, service_containers, tasks_on
@@ -337,3 +338,13 @@ def test_cluster_add_refuses_only_managers_of_an_unsupported_release(release: st
 
     errors = [finding.text for finding in check_cluster_release(cluster)]
     assert errors == ([describe_unsupported_release(f"manager {manager.name}")] if is_refused else [])
+
+
+def test_node_that_cannot_read_the_files_of_a_backup_is_named() -> None:
+    with booted_lab(managers=1, workers=1) as lab:
+        manager, worker = lab.hosts
+        start_cluster(lab, [worker], "7591a162")  # 0.7.0
+        manager.shoal("volume", "target", "add", "spare", "/var/lib/spare")
+        for command in (("files", "data"), ("download", "data", "note", "-")):
+            with pytest.raises(LabError, match=f"node {worker.name} runs an older version of Shoal: upgrade it first"):
+                manager.shoal("volume", *command, "--from", "spare", "--on", worker.name)
