@@ -50,6 +50,7 @@ BENCHMARKS = (
     "compose_import",
     "server_move",
     "recover",
+    "backup_download",
     "data_loss",
     "replication_cost",
     "replication_lag",

@@ -37,6 +37,7 @@ _PROGRAMS_BY_BENCHMARK = {
     "web": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "web_posts": (*_NODE_PROGRAMS, "haproxy", "ab", "curl"),
     "recover": (*_LAB_PROGRAMS, "restic", "rsync", "mkfs.ext4"),
+    "backup_download": (*_NODE_PROGRAMS, "restic", "mkfs.ext4"),
     "replication_cost": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs"),
     "replication_lag": (*_LAB_PROGRAMS, "pgbench", "mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"),
     "routine_operations": (*_LAB_PROGRAMS, "pgbench", "mkfs.xfs", "restic"),
