@@ -102,9 +102,18 @@ def test_backup_guide_recovers_from_each_disaster(shared_directory: Path) -> Non
             reader.run_through("--in-place")
             assert reader.run(READ_NOTE) == "first version\n"
 
+            reader.run_through("shoal volume revert")
+            assert "note.txt" not in reader.run("shoal exec web ls /srv/media")
+            reader.run_block("shoal volume revert")
+            assert reader.run(READ_NOTE) == "first version\n"
+
             tasks = hosts.cluster.running("gallery_web")
-            reader.run_through("--to old")  # its sample has the restored file's content
+            reader.run_through("shoal volume files")  # its sample has the restored file's content
+            reader.run("shoal exec web rm /srv/media/prices.txt")
+            reader.run_through("--archive")
+            assert reader.run("shoal exec web cat /srv/media/prices.txt") == "12 EUR\n"
             assert hosts.cluster.running("gallery_web") == tasks
+            reader.skip_through("pg_restore")  # tests/projects/test_manual_dropped_table.py has a real database
         reader.run("shoal volume move ./media worker1; shoal volume backup ./media")
         recovery = _follow_recovery_guide(hosts)
 
