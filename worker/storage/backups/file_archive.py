@@ -6,6 +6,7 @@ lacks the directory itself. It also ends that archive properly after a failure, 
 
 from __future__ import annotations
 
+import asyncio
 import io
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator
@@ -40,6 +41,7 @@ async def archive_directory(
             if len(output) >= _MIN_CHUNK_SIZE:
                 yield bytes(output)
                 output.clear()
+                await asyncio.sleep(0)  # buffered output can hold thousands of headers
 
     async for _ in dump:  # raises if restic has failed
         pass
