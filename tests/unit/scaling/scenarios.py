@@ -174,6 +174,7 @@ _PARSED_ONLY = {
         "UpdateBackupScheduleRequest",
         "ComposeTextRequest",
         "CheckFilesRequest",
+        "BackupFilesRequest",
     ),
     *("VolumeCreateRequest", "ContainerUpdateRequest", "ExecRequest", "_ExecStartRequest", "_RemovePathsRequest"),
     *("ContainerConfig", "FetchGitProjectRequest", "BackupRequest", "SetBackupScheduleRequest", "RecoverRequest"),
