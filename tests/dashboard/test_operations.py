@@ -151,7 +151,7 @@ def test_removed_volume_is_restored_and_disk_usage_is_shown(page: Page, shoald: 
     until(lambda: "scratch" not in shoald.curl("/shoal/v1/cluster/volumes"), "the manager notices the removal")
     open_route(page, "backups")
     row = page.get_by_role("row").filter(has_text="scratch")
-    row.get_by_role("button").click()
+    row.get_by_role("button", name="Restore").click()
     button(page, "Restore").click()
     expect(page.get_by_text("Restored scratch.")).to_be_visible()
 

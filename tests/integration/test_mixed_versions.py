@@ -344,6 +344,7 @@ def test_node_that_cannot_read_the_files_of_a_backup_is_named() -> None:
     with booted_lab(managers=1, workers=1) as lab:
         manager, worker = lab.hosts
         start_cluster(lab, [worker], "7591a162")  # 0.7.0
+        manager.shoal("volume", "create", "data")
         manager.shoal("volume", "target", "add", "spare", "/var/lib/spare")
         for command in (("files", "data"), ("download", "data", "note", "-")):
             with pytest.raises(LabError, match=f"node {worker.name} runs an older version of Shoal: upgrade it first"):
