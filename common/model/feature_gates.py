@@ -23,7 +23,9 @@ EXTENSION_FIELDS: dict[type[object], tuple[str, ...]] = {
     ),
     ContainerSpec: CONTAINER_EXTENSIONS,
     Placement: ("pinned",),
-    NetworkAttachmentConfig: ("ipv4_address", "ipv6_address", "gw_priority", "mac_address", "stack_aliases"),
+    NetworkAttachmentConfig: (
+        "ipv4_address", "ipv6_address", "gw_priority", "mac_address", "stack_aliases", "hostname_scope",
+    ),
     PortConfig: ("host_ip", "policy", "health_port", "proxy_protocol"),
 }  # fmt: skip
 

@@ -37,7 +37,7 @@ class Rule(Enum):
     CONTAINER_NAME = auto()
     NAMESPACE_OWNER = auto()  # allows `service:NAME` in an admin-only field, for one of the user's services
     MOUNT = auto()
-    NETWORK_ALIASES = auto()
+    ATTACHMENT = auto()
     LOG_DRIVER = auto()
     CAPABILITY = auto()
     NOT_NEGATIVE = auto()

@@ -177,7 +177,8 @@ class ContainerSpec(Spec, frozen=True, kw_only=True):
     uts_mode: AdminOnly[str] = field(default="", name="UTSMode")
     cgroupns_mode: Annotated[str, Policy(setter=Setter.ADMIN, allowed=("private",))] = ""
     runtime: AdminOnly[str] = ""
-    annotations: AdminOnly[dict[str, str]] = {}
+    # On a container, they also hold the hooks.
+    annotations: Annotated[dict[str, str], Policy(setter=Setter.ADMIN, mask=Mask.VALUES)] = {}
     device_cgroup_rules: AdminOnly[list[str]] = []
     device_requests: AdminOnly[list[TaskDeviceRequest]] = []
     cpu_shares: Plain[int] = 0
@@ -262,6 +263,12 @@ class Placement(Spec, frozen=True, kw_only=True):
     pinned: Plain[NodePin | None] = None
 
 
+# The values of `NetworkAttachmentConfig.hostname_scope`.
+PUBLISHED_SCOPE = "network"
+PRIVATE_SCOPE = "stack"
+UNLESS_TAKEN_SCOPE = "unless-taken"
+
+
 class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
     target: Reference[str] = ""  # name or ID; always an ID once stored
     aliases: Plain[list[str]] = []
@@ -271,6 +278,7 @@ class NetworkAttachmentConfig(Spec, frozen=True, kw_only=True):
     gw_priority: Plain[int] = 0  # extension: the highest provides the default route
     mac_address: Plain[str] = ""  # extension, for single-task services
     stack_aliases: Plain[list[str]] = []  # extension: aliases that only the service's own stack resolves
+    hostname_scope: Derived[str] = ""  # extension: see manager/state/services/network_names.py
 
 
 class TaskSpec(Spec, frozen=True, kw_only=True):
@@ -282,7 +290,7 @@ class TaskSpec(Spec, frozen=True, kw_only=True):
     placement: Plain[Placement | None] = None
     force_update: Plain[Unsigned] = 0
     runtime: Plain[str] = ""
-    networks: Annotated[list[NetworkAttachmentConfig], Policy(rule=Rule.NETWORK_ALIASES, effect=Effect.CONNECTS)] = []
+    networks: Annotated[list[NetworkAttachmentConfig], Policy(rule=Rule.ATTACHMENT, effect=Effect.CONNECTS)] = []
     log_driver: Annotated[Driver | None, Policy(rule=Rule.LOG_DRIVER, effect=Effect.CONNECTS)] = None
 
 

@@ -58,7 +58,7 @@ class Backend(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     `ready` means running, healthy and not stopping, so it receives new connections. `started` means that its container runs,
     regardless of health; managers of earlier releases do not set it. `web_port` is from its TaskStatus. `target_ports` overrides the
     endpoint's ports for a task of an earlier spec version. Routes send all requests to a `preferred` task, and use the other ready
-    ones only for retries; workers of 0.4.0 balance over all of them.
+    ones only for retries; workers of 0.4.0 balance over all of them. Only one stack resolves an alias of the form STACK/NAME, as NAME.
     """
 
     task_id: str

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -22,17 +23,23 @@ from manager.state.lookup import stack_name_of
 from manager.state.previews.preview_routes import protect_preview_routes
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.holds import awaits_sole_dependency, find_held_ports, find_sole_dependents
+from manager.state.services.network_names import find_yielding_services, is_hostname_published, list_private_aliases
 from manager.state.services.port_claims import port_claim
 from manager.state.services.replacement import is_replacing_task
 from manager.state.tasks.scale import wakes_on_request
 from manager.state.tasks.slots import desired_replicas, is_handing_over, is_job, is_on_lost_node
-from manager.state.tasks.specs import route_ports, target_port_overrides
+from manager.state.tasks.specs import route_ports, target_port_overrides, task_template_at_version
 from manager.state.tasks.task_counts import permanently_finished_tasks
 from manager.state.web.maintenance import apply_maintenance
 from manager.store.base import StoreView
 from manager.store.indices import networks_of_service, qualify_service_name, slot_key
 
 _ACTIVE_STATES = (TaskState.RUNNING, TaskState.COMPLETE)  # desired states; the latter is that of a job's task
+
+
+class _Aliases(NamedTuple):
+    published: list[str]
+    private: tuple[str, ...]
 
 
 def endpoint_id(service_id: str, network_id: str) -> str:
@@ -55,7 +62,8 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
     web = _proxy_routes(view, service) if network.spec.ingress else []
     if network.spec.ingress and (service.unpublished or not (ports or web)):
         return None
-    backends = list(_backends(view, service, network_id, is_ingress=network.spec.ingress))
+    aliases = _list_aliases(view, service, network_id)
+    backends = list(_backends(view, service, network_id, aliases, is_ingress=network.spec.ingress))
     holds_routes = bool(web) and _are_routes_held(view, service, backends)
     held_vip_ports = () if network.spec.ingress else _find_held_vip_ports(view, service)
     return ServiceEndpoint(
@@ -63,7 +71,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         service_name=service.spec.name,
         network_id=network_id,
         vip=_vip(service, network_id),
-        aliases=_aliases(view, service, network_id),
+        aliases=aliases.published,
         ports=ports,
         exposed=[] if network.spec.ingress else list(service.endpoint.ports),
         web=[apply_maintenance(service, route) for route in web],
@@ -76,7 +84,7 @@ def build_service_endpoint(view: StoreView, id: str) -> ServiceEndpoint | None:
         requires=_required_service_names(service),
         is_dormant=_is_dormant(view, service, backends),
         stack="" if network.spec.ingress else service.spec.labels.get(STACK_LABEL, ""),
-        stack_aliases=_stack_aliases(service, network_id),
+        stack_aliases=aliases.private,
     )
 
 
@@ -130,6 +138,15 @@ def endpoints_affected_by_hold(view: StoreView, service: Service) -> Iterable[st
         return
     for affected in (service, *find_sole_dependents(view, service)):
         yield from (endpoint_id(affected.id, network_id) for network_id in networks_of_service(affected))
+
+
+def endpoints_affected_by_names(view: StoreView, versions: Sequence[Service]) -> Iterable[str]:
+    """Yield the IDs of other services' endpoints whose hostname a service takes or releases. `versions` surround its change."""
+    if len(versions) > 1 and versions[0].spec is versions[1].spec:
+        return
+    for version in versions:
+        for affected in find_yielding_services(view, version.spec):
+            yield from (endpoint_id(affected.id, network_id) for network_id in networks_of_service(affected))
 
 
 def _ingress_ports(service: Service) -> list[PortConfig]:
@@ -192,7 +209,9 @@ def endpoints_affected_by_node(view: StoreView, before: Node | None, after: Node
     return dict.fromkeys(key for task in view.find(Task, "node", after.id) for key in task_endpoint_ids(task))
 
 
-def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress: bool) -> Iterable[Backend]:
+def _backends(
+    view: StoreView, service: Service, network_id: str, service_aliases: _Aliases, *, is_ingress: bool
+) -> Iterable[Backend]:
     """Yield the service's backends."""
     tasks = view.find(Task, "service", service.id)
     serving = tasks if _receives_traffic(service, is_ingress=is_ingress) else ()
@@ -201,13 +220,13 @@ def _backends(view: StoreView, service: Service, network_id: str, *, is_ingress:
     ready = _select_ready_ids(view, service, started, is_ingress=is_ingress)
     preferred = _find_preferred_task([started[id] for id in ready]) if is_ingress else None
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
-    service_names = {name.lower() for name in (service.spec.name, *_aliases(view, service, network_id))}
+    service_names = {name.lower() for name in (service.spec.name, *service_aliases.published, *service_aliases.private)}
     for task in tasks:
         if (backend := build_task_backend(task, network_id)) is not None:
             aliases = _compose_container_names(service, task.slot)
             hostname = "" if is_ingress else task.status.dns_name
-            if hostname.lower() not in service_names and _can_publish_hostname(view, service, hostname):
-                aliases.append(hostname)
+            if hostname.lower() not in service_names and _can_resolve_hostname(view, service, hostname):
+                aliases.append(_scope_task_hostname(view, service, task, network_id))
             ports = overrides.get(task.spec_version.index)
             yield replace(
                 backend,
@@ -291,30 +310,29 @@ def _attachments(service: Service, network_id: str) -> list[NetworkAttachmentCon
     return [attachment for networks in lists for attachment in find_entries(networks, BY_TARGET, network_id)]
 
 
-def _aliases(view: StoreView, service: Service, network_id: str) -> list[str]:
-    template = service.spec.task_template
-    custom_name = template.container_spec.container_name if template.container_spec else ""
-    attachments = _attachments(service, network_id)
-    hostname = _service_hostname(view, service)
-    return [*dict.fromkeys(alias for n in attachments for alias in (*n.aliases, custom_name, hostname) if alias)]
-
-
-def _stack_aliases(service: Service, network_id: str) -> tuple[str, ...]:
-    """Return the names that only the service's own stack resolves.
-
-    A confined service cannot publish its compose name on a network of several stacks. Its own stack must still resolve that name to
-    it, and not to another stack's service.
-    """
+def _list_aliases(view: StoreView, service: Service, network_id: str) -> _Aliases:
     attachments = _attachments(service, network_id)
     if not attachments:
-        return ()  # the ingress network
+        return _Aliases([], ())  # the ingress network
 
-    names = [alias for attachment in attachments for alias in attachment.stack_aliases]
-    if service.spec.confined and ONE_OFF_LABEL not in service.spec.labels:
-        names.append(compose_service_key(service.spec.name, service.spec.labels))
+    template = service.spec.task_template
+    published = [alias for attachment in attachments for alias in attachment.aliases]
+    private = [alias for attachment in attachments for alias in list_private_aliases(service.spec, attachment)]
+    if template.container_spec and template.container_spec.container_name:
+        published.append(template.container_spec.container_name)
+    if hostname := _service_hostname(view, service):
+        is_published = is_hostname_published(view, service, template, network_id, hostname)
+        (published if is_published else private).append(hostname)
+    return _Aliases([*dict.fromkeys(published)], tuple(dict.fromkeys(private)))
 
-    published = {service.spec.name, *(alias for attachment in attachments for alias in attachment.aliases)}
-    return tuple(name for name in dict.fromkeys(names) if name not in published)
+
+def _scope_task_hostname(view: StoreView, service: Service, task: Task, network_id: str) -> str:
+    """Return the task's hostname as an alias of its backend."""
+    hostname = task.status.dns_name
+    template = task_template_at_version(service, task.spec_version.index)
+    if is_hostname_published(view, service, template, network_id, hostname):
+        return hostname
+    return f"{stack_name_of(service)}/{hostname}"
 
 
 def _service_hostname(view: StoreView, service: Service) -> str:
@@ -325,27 +343,16 @@ def _service_hostname(view: StoreView, service: Service) -> str:
     container = service.spec.task_template.container_spec
     if container is None or "{{" in container.hostname or not runtime_policy(service.spec.labels).has_project_names:
         return ""
-    if is_job(service) or not _can_publish_hostname(view, service, container.hostname):
+    if is_job(service) or not _can_resolve_hostname(view, service, container.hostname):
         return ""
     return container.hostname
 
 
-def _can_publish_hostname(view: StoreView, service: Service, hostname: str) -> bool:
+def _can_resolve_hostname(view: StoreView, service: Service, hostname: str) -> bool:
     """Return False if the hostname would divert a service's clients. A one-off command inherits that of its service."""
     if not hostname or hostname == "localhost" or ONE_OFF_LABEL in service.spec.labels:
         return False
-    if service.spec.confined and _is_other_stacks_service(view, service, hostname):
-        return False
     return not view.find(Service, "name", qualify_service_name(service.spec, hostname))
-
-
-def _is_other_stacks_service(view: StoreView, service: Service, name: str) -> bool:
-    """Return whether `name` is the full name of another stack's service that shares a network with this one."""
-    networks = {attachment.target for attachment in service.spec.task_template.networks}
-    others = (
-        each for each in view.find(Service, "name", name.lower()) if stack_name_of(each) != stack_name_of(service)
-    )
-    return any(not networks.isdisjoint(networks_of_service(each)) for each in others)
 
 
 def _strip_prefix_length(address: str) -> str:

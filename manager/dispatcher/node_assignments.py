@@ -360,7 +360,7 @@ class NodeAssignments:
                 fresh=service.spec.schedule is not None or ONE_OFF_LABEL in service.spec.labels,
                 preview_id=find_preview_id(view, service) if self._supports_previews else "",
             )
-        resolved = _without_stack_aliases(resolved)
+        resolved = _without_name_scopes(resolved)
         sent = self._sent["tasks"].get(id)
         if resolved.spec is None and sent is not None:
             # The service was deleted, so keep the spec that was last sent.
@@ -479,9 +479,9 @@ def _without_status(task: Task) -> Task:
     return replace(task, status=_NO_STATUS, version=_NO_VERSION, updated_at=EPOCH)
 
 
-def _without_stack_aliases(task: Task) -> Task:
-    """Nodes get these names only with the endpoints. Version 0.6.0 would drop the field from a task."""
-    if task.spec is None or not any(each.stack_aliases for each in task.spec.networks):
+def _without_name_scopes(task: Task) -> Task:
+    """Nodes get the scopes of names only with the endpoints. Earlier versions would drop the fields from a task."""
+    if task.spec is None or not any(each.stack_aliases or each.hostname_scope for each in task.spec.networks):
         return task
-    networks = [replace(each, stack_aliases=[]) for each in task.spec.networks]
+    networks = [replace(each, stack_aliases=[], hostname_scope="") for each in task.spec.networks]
     return replace(task, spec=replace(task.spec, networks=networks))

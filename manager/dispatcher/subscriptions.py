@@ -192,6 +192,7 @@ class SubscriptionIndex:
         self.mark_endpoints_dirty(endpoints.endpoint_id(change.object.id, network_id) for network_id in networks)
         for service in services:
             self.mark_endpoints_dirty(endpoints.endpoints_affected_by_hold(view, service))
+        self.mark_endpoints_dirty(endpoints.endpoints_affected_by_names(view, services))
         if _backend_ports_changed(services[0], services[-1]) or _host_port_claim_changed(services[0], services[-1]):
             self._mark_service_tasks(view, change.object.id)
         if len({service.credentials for service in services}) > 1:

@@ -100,3 +100,10 @@ def view_after_changes(view: StoreView, changes: Iterable[Change]) -> Uncommitte
         else:
             planned.put(object)
     return planned
+
+
+def committed_view(view: StoreView) -> StoreView:
+    """Return the view without any uncommitted changes."""
+    while isinstance(view, UncommittedChangesView):
+        view = view._base
+    return view

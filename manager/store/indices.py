@@ -37,6 +37,7 @@ from common.model import (
     VolumePlacement,
 )
 from common.model.registry import repository_object_id
+from common.model.service import UNLESS_TAKEN_SCOPE
 from common.model.stop_reason import INTERRUPTIONS
 from common.net.address_numbers import address_to_int
 from common.project_paths import stack_of_project_volume
@@ -174,6 +175,17 @@ def scale_key(spec: ServiceSpec) -> str:
 def _dependency_keys(service: Service) -> Iterable[str]:
     spec = service.spec
     return [qualify_service_name(spec, dependency.service).lower() for dependency in spec.depends_on]
+
+
+def _yielding_hostname_keys(service: Service) -> Iterable[str]:
+    """Return the hostname that another stack's name can override, and the IDs of the networks on which it can."""
+    template = service.spec.task_template
+    hostname = template.container_spec.hostname if template.container_spec else ""
+    if not hostname:
+        return ()
+    scopes = ("", UNLESS_TAKEN_SCOPE) if service.spec.confined else (UNLESS_TAKEN_SCOPE,)
+    networks = [each.target for each in template.networks if each.hostname_scope in scopes]
+    return dict.fromkeys((hostname.lower(), *networks)) if networks else ()
 
 
 def _container_name_keys(service: Service) -> Iterable[str]:
@@ -372,6 +384,7 @@ _INDICES_BY_KIND: Mapping[type, Mapping[str, StoreIndex]] = {
         "pending_delete": _PENDING_DELETE_INDEX,
         "scale": _index_on("spec")(lambda service: (scale_key(service.spec),)),
         "container_name": _index_on("spec")(_container_name_keys),
+        "yields_to": _index_on("spec")(_yielding_hostname_keys),
         "stops_after": _index_on("stop")(lambda service: service.stop.after if service.stop else ()),
         "depends_on": _index_on("spec")(_dependency_keys),
         "volume": _index_on("spec")(_volume_keys),

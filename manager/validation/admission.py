@@ -18,6 +18,7 @@ from common.errors import Conflict, InvalidArgument, ShoalError, Unsupported
 from common.model import ContainerSpec, Service, ServiceSpec, UpdateStatus, Version
 from common.model.service import JobStatus
 from manager.state.scoped_view import view_for_caller
+from manager.state.services.network_names import SpecOrigin, assign_name_scopes
 from manager.state.services.policy import with_policy
 from manager.state.services.stable_version import (
     needs_new_tasks_to_verify,
@@ -50,11 +51,11 @@ from manager.state.tasks.specs import (
 from manager.state.volumes.volumes import single_writer_volume
 from manager.store.base import StoreView
 from manager.validation.confinement import (
+    authorize_aliases,
     authorize_run_arguments,
     authorize_spec,
     check_stack_access,
     check_stack_prefix,
-    confine_deploy_user_spec,
 )
 from manager.validation.data_retention import has_stored_pin, with_retained_data, with_retention_label
 from manager.validation.hostname_grants import check_added_hostnames_granted
@@ -76,7 +77,6 @@ from manager.validation.service_limits import check_service_limits, check_servic
 from manager.validation.shared_middlewares import record_middleware_roles, stack_of
 from manager.validation.sidecars import check_confined_version, check_sidecar_group
 from manager.validation.slot_pins import check_data_placement
-from manager.validation.stack_aliases import hide_aliases_on_shared_networks
 from manager.validation.traefik import PlannedMiddlewares, with_imported_middlewares
 from manager.validation.volume_hooks import check_hooks_can_run
 from manager.validation.web import check_web_routes_unclaimed
@@ -88,6 +88,7 @@ def _admit_spec(
     current: Service | None,
     identity: Caller,
     planned: PlannedMiddlewares | None = None,
+    origin: SpecOrigin = SpecOrigin.HISTORY,
     *,
     keeps_limits: bool = False,
 ) -> ServiceSpec:
@@ -140,13 +141,13 @@ def _admit_spec(
         _check_name_available(view, spec.name)
         check_hooks_can_run(visible, spec)
 
-    # 5. Confine and authorize a deploy user's spec.
-    if identity.role == DEPLOY and not preview:
-        spec = confine_deploy_user_spec(visible, spec)
-        spec = hide_aliases_on_shared_networks(view, spec, old, identity)
-        if is_same_task_template(spec.task_template, old.task_template):
-            spec = replace(spec, confined=old.confined)
-        authorize_spec(view, current, spec, identity)
+    # 5. Decide which stacks resolve its names, and authorize a deploy user's spec.
+    if not preview:
+        requested = spec
+        spec = assign_name_scopes(view, requested, old, identity, SpecOrigin.DEPLOYED if keeps_limits else origin)
+        if identity.role == DEPLOY:
+            authorize_aliases(view, requested, spec, old, identity)
+            authorize_spec(view, current, spec, identity)
 
     # 6. Keep tasks with their group and their data. This comes last, because the errors name other services and nodes.
     check_sidecar_group(view, spec, old, identity, is_stack_deploy=planned is not None)
@@ -167,9 +168,13 @@ def _confine_preview_spec(
 
 
 def admit_new_service(
-    view: StoreView, id: str, requested: ServiceSpec, planned: PlannedMiddlewares | None = None
+    view: StoreView,
+    id: str,
+    requested: ServiceSpec,
+    planned: PlannedMiddlewares | None = None,
+    origin: SpecOrigin = SpecOrigin.REQUEST,
 ) -> Service:
-    spec = _admit_spec(view, requested, None, caller.current_caller(), planned)
+    spec = _admit_spec(view, requested, None, caller.current_caller(), planned, origin)
     service = Service(id=id, spec=preserve_autoscaled_replicas(spec, spec), spec_version=Version(index=1))
     service = with_policy(service)
     if planned is None:  # the planner counts the tasks of a whole deploy
@@ -180,10 +185,14 @@ def admit_new_service(
 
 
 def admit_service_update(
-    view: StoreView, service: Service, requested: ServiceSpec, planned: PlannedMiddlewares | None = None
+    view: StoreView,
+    service: Service,
+    requested: ServiceSpec,
+    planned: PlannedMiddlewares | None = None,
+    origin: SpecOrigin = SpecOrigin.REQUEST,
 ) -> Service:
     identity = caller.current_caller()
-    spec = _admit_spec(view, requested, service, identity, planned)
+    spec = _admit_spec(view, requested, service, identity, planned, origin)
     in_place = not is_job(service)
     updated = apply_service_spec(service, spec, in_place=in_place)
     if updated.spec_version == service.spec_version and needs_new_tasks_to_verify(view, service, spec):
@@ -267,6 +276,11 @@ def restore_data_retention(view: StoreView, service: Service) -> Service:
 def release_from_confinement(service: Service) -> Service:
     """Return the service as an admin's, after an admin's deploy has admitted the same spec. This is not an update."""
     return replace(service, spec=replace(service.spec, confined=False))
+
+
+def with_name_scopes(service: Service, admitted: Service) -> Service:
+    """Return the service with an admitted spec that only publishes other names. This is not an update, so a job does not run again."""
+    return replace(service, spec=admitted.spec)
 
 
 def refresh_node_policy(view: StoreView, service: Service) -> Service:

@@ -17,7 +17,6 @@ from common.compose.names import STACK_LABEL
 from common.compose.service_names import compose_service_key
 from common.errors import Forbidden
 from common.model import (
-    Network,
     Service,
     ServiceSpec,
     SlotPin,
@@ -28,10 +27,11 @@ from common.model.kinds import kind_noun
 from common.project_paths import stack_of_project_volume
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.scoped_view import (
+    StackOwnership,
     caller_owns_name,
-    is_shared_across_stacks,
     view_for_caller,
 )
+from manager.state.services.network_names import list_new_private_names
 from manager.store.base import Change, DeleteObject, PutObject, StoredObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, describe_role
 from manager.validation.preview_policy import check_preview_objects
@@ -122,19 +122,24 @@ def check_stack_prefix(view: StoreView, kind: type[Any], name: str) -> None:
         )
 
 
-def confine_deploy_user_spec(view: StoreView, spec: ServiceSpec) -> ServiceSpec:
-    """Mark a deploy user's spec as confined, and drop the service's default compose alias on networks that all stacks share."""
-    template = spec.task_template
+def authorize_aliases(
+    view: StoreView, requested: ServiceSpec, spec: ServiceSpec, old: ServiceSpec, user: Caller
+) -> None:
+    """Raise PolicyViolation for a new alias that is of no use as a private name: a domain name, or one of another stack."""
+    owners = StackOwnership(view, user.stacks)
     key = compose_service_key(spec.name, spec.labels)
-    shared = {network.id for network in view.all(Network) if is_shared_across_stacks(network)}
-    networks = [
-        replace(network, aliases=[alias for alias in network.aliases if alias != key])
-        if network.target in shared
-        else network
-        for network in template.networks
-    ]
-    template = replace(template, networks=networks)
-    return replace(spec, confined=True, task_template=template, networks=networks if spec.networks else [])
+    aliases = {
+        (each.target, alias.lower()): alias for each in requested.task_template.networks for alias in each.aliases
+    }
+    for network, names in list_new_private_names(view, spec, old):
+        for name in names:
+            alias = aliases.get((network.id, name), key)
+            if alias != key and ("." in alias or owners.owner_of_name(alias)):
+                reason = (
+                    f"is not allowed to use the alias {alias} on shared network {network.spec.name} (expected "
+                    "STACK_NAME, where STACK is one of your stacks)"
+                )
+                raise ConfinementPolicy(view, user).violation_error(Service(id="", spec=spec), reason)
 
 
 def check_stack_access(name: str, identity: Caller) -> None:

@@ -7,14 +7,12 @@ admission and list the conflicts of a whole project (manager/stacks/preview_conf
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from itertools import filterfalse
 from typing import Any
 
 from msgspec.structs import replace
 
 from common.auth.caller import DEPLOY, Caller
 from common.compose.names import LOCAL_NETWORKS, SHARED_LABEL, STACK_LABEL
-from common.compose.service_names import compose_service_key
 from common.model import Config, ContainerSpec, Network, PreviewGroup, Secret, Service, ServiceSpec, Volume
 from common.model.kinds import kind_noun
 from common.model.policy import DeclaredField
@@ -30,11 +28,11 @@ from manager.state.previews.preview_routes import describe_route_conflict
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.references import ReferenceReason, find_references, referencing_services
 from manager.state.scoped_view import view_for_caller
+from manager.state.services.network_names import hide_aliases
 from manager.store.base import Change, PutObject, StoreView
 from manager.validation.confinement_policy import ConfinementPolicy, PolicyViolation, Violation, with_label_routes
 from manager.validation.hostname_grants import is_hostname_granted, private_hostname_patterns
 from manager.validation.shared_middlewares import stack_of
-from manager.validation.stack_aliases import hide_aliases
 
 REFERENCED_KINDS: dict[str, type[Any]] = {  # by the name of the field that holds the reference
     "target": Network,
@@ -112,20 +110,14 @@ class PreviewPolicy(ConfinementPolicy):
 
     def confine(self, spec: ServiceSpec) -> ServiceSpec:
         """Mark the spec as confined, and hide its aliases on the group's networks from other stacks."""
-        key = compose_service_key(spec.name, spec.labels)
         networks = []
         for attachment in spec.task_template.networks or spec.networks:
             if self._is_group_network(attachment):
-                networks.append(self._with_hidden_aliases(attachment, key))
+                networks.append(hide_aliases(spec, attachment, self.is_own_name))
             else:
                 networks.append(attachment)
         template = replace(spec.task_template, networks=networks)
         return replace(spec, confined=True, task_template=template, networks=networks if spec.networks else [])
-
-    def _with_hidden_aliases(self, attachment: NetworkAttachmentConfig, key: str) -> NetworkAttachmentConfig:
-        """Publish only the aliases that start with the preview's name. Its endpoint gives the stack the compose name, `key`."""
-        aliases = [alias for alias in attachment.aliases if alias != key]
-        return hide_aliases(replace(attachment, aliases=aliases), [*filterfalse(self.is_own_name, aliases)])
 
     def reject(self, object: Service | Network | Secret | Config | Volume, violations: Iterable[Violation]) -> None:
         """Raise PolicyViolation if there are violations."""
@@ -218,7 +210,7 @@ class PreviewPolicy(ConfinementPolicy):
         elif not is_own and not self.is_listed(kind, name):
             yield f"is not allowed to use {kind_noun(kind)} {name}, which the group does not list"
 
-    def _alias_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
+    def _attachment_violations(self, attachment: NetworkAttachmentConfig) -> Iterator[str]:
         if not self._is_group_network(attachment):
             return
         for address in filter(None, (attachment.ipv4_address, attachment.ipv6_address, attachment.mac_address)):

@@ -16,6 +16,8 @@ from common.specs.devices import NVIDIA_RUNTIME, is_nvidia_gpu
 from common.specs.docker_socket import find_socket_directory
 from manager.scheduling.scheduler.placement import spread_preference_warnings
 from manager.scheduling.scheduler.volume_topology import replication_warnings
+from manager.state.previews.previews import find_group_of_stack
+from manager.state.services.network_names import list_new_private_names
 from manager.state.volumes.colocation import Link, find_group, find_socket_watchers, has_constraints
 from manager.state.volumes.docker_volumes import describe_docker_volume_nodes, list_uncopied_volumes
 from manager.state.volumes.group_locations import find_data_nodes
@@ -55,6 +57,18 @@ def _retention_warnings(spec: ServiceSpec) -> Iterator[str]:
             continue
         if can_delete_second_newest(schedule):
             yield f"the retention of volume {mount.source} {RETENTION_RISK}: {suggest_volume_retention(schedule)}"
+
+
+def describe_private_names(view: StoreView, spec: ServiceSpec, before: Service | None) -> Iterator[str]:
+    """Explain how to publish the names that a deploy adds on shared networks. A preview can publish none."""
+    stack = spec.labels.get(STACK_LABEL, "")
+    if find_group_of_stack(view, stack):
+        return
+    for network, names in list_new_private_names(view, spec, before.spec if before else ServiceSpec()):
+        yield (
+            f"on shared network {network.spec.name}, only stack {stack} resolves {', '.join(names)}, and other stacks use "
+            f"{spec.name}: to publish a name to them, an admin deploys the same files with `shoal up`, which restarts nothing"
+        )
 
 
 def _docker_volume_warnings(view: StoreView, spec: ServiceSpec) -> Iterator[str]:

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from common.compose.names import COMPOSE_MODE_LABEL, STACK_LABEL
-from common.model import Deployment, Service, Task, TaskState
+from common.compose.names import COMPOSE_MODE_LABEL, SHARED_LABEL, STACK_LABEL
+from common.model import Deployment, Network, Service, Task, TaskState
 from common.model.feature_gates import (
     CONNECTION_DRAINS,
     ENDPOINT_DEPENDENCIES,
@@ -29,7 +29,7 @@ from manager.state.services.holds import awaits_sole_dependency, find_held_ports
 from manager.state.services.policy import active_update_policy, service_policy
 from manager.state.tasks.specs import task_spec
 from manager.state.vault import Vault
-from manager.store.base import CommitEvent, PutObject
+from manager.store.base import CommitEvent, ObjectChange, PutObject
 from tests.simulation.cluster import Simulation
 from tests.simulation.worker import Behavior, Fault
 from worker.agent.readiness.network_watch import NetworkObservation, merge_network_use
@@ -394,9 +394,15 @@ def test_older_node_receives_no_stack_alias_and_the_same_tasks() -> None:
     assert older.tasks == current.tasks
 
 
+def share_networks(shop: Shop) -> None:
+    for network in shop.view.all(Network):
+        shop.commit(PutObject(replace(network, spec=replace(network.spec, labels={SHARED_LABEL: ""}))))
+
+
 @pytest.mark.parametrize(("hostname", "is_published"), [("blog_db", False), ("app", False), ("broker", True)])
 def test_confined_hostname_does_not_take_the_name_of_a_service(hostname: str, is_published: bool) -> None:
     shop = Shop(app=define(hostname=hostname), db=define())
+    share_networks(shop)
     shop.report(dns_name=hostname)
     app = shop.named("app")
     template = app.spec.task_template
@@ -407,6 +413,27 @@ def test_confined_hostname_does_not_take_the_name_of_a_service(hostname: str, is
 
     (backend,) = shop.vip().backends
     assert (hostname in [*shop.vip().aliases, *backend.aliases]) == is_published
+
+
+def test_endpoint_is_rebuilt_when_another_stack_takes_its_old_hostname() -> None:
+    shop = Shop(app=define(hostname="broker"), db=define())
+    share_networks(shop)
+    app = shop.named("app")
+    shop.commit(PutObject(replace(app, spec=replace(app.spec, confined=True))))
+    subscriptions = SubscriptionIndex()
+    id = shop.vip().id
+    assert "broker" in subscriptions.endpoint(shop.view, id).aliases
+
+    db = shop.named("db")
+    networks = [replace(each, aliases=["broker"]) for each in db.spec.task_template.networks]
+    template = replace(db.spec.task_template, networks=networks)
+    rival = replace(db, spec=replace(db.spec, name="blog_db", labels={STACK_LABEL: "blog"}, task_template=template))
+    shop.commit(PutObject(rival))
+    subscriptions.apply_change(shop.view, ObjectChange(db, rival))
+
+    endpoint = subscriptions.endpoint(shop.view, id)
+    assert "broker" not in endpoint.aliases
+    assert "broker" in endpoint.stack_aliases
 
 
 def test_endpoints_name_required_dependencies_for_the_nodes_that_support_them() -> None:

@@ -79,7 +79,7 @@ class NetworkSandboxSpec(msgspec.Struct, frozen=True, kw_only=True):
     host_listeners: tuple[int, ...] = ()
     route_mtu: int = 0
     embedded_dns: bool = False
-    confined: bool = False  # its hostname cannot take another name on a shared network
+    confined: bool = False  # on a shared network, only the managers can publish its hostname
 
 
 class NetworkSandbox(msgspec.Struct, frozen=True, kw_only=True):

@@ -78,6 +78,7 @@ from manager.stacks.volumes.volumes_from import order_owners_first, with_owner_v
 from manager.state.overlay_view import UncommittedChangesView, view_after_changes
 from manager.state.previews.previews import find_group_of_stack
 from manager.state.services.dependencies import is_awaited_to_complete
+from manager.state.services.network_names import SpecOrigin
 from manager.state.services.rerun_decision import SkipReason, describe_skipped_jobs
 from manager.state.services.stable_version import without_fallback
 from manager.state.stacks.legacy_progress import convert_legacy_stack
@@ -88,7 +89,7 @@ from manager.store.base import Change, DeleteObject, PutObject, StoreView
 from manager.validation.confinement_policy import PolicyViolation
 from manager.validation.inactive_settings import describe_inactive_settings
 from manager.validation.preview_limits import check_planned_task_count
-from manager.validation.spec_warnings import spec_warnings
+from manager.validation.spec_warnings import describe_private_names, spec_warnings
 from manager.validation.traefik import collect_planned_middlewares
 
 
@@ -139,6 +140,7 @@ def plan_deploy(
         skipped=skipped,
         skipped_jobs=skipped_jobs,
         live=live_specs,
+        origin=SpecOrigin.HISTORY if restored or keeps_release else SpecOrigin.FILES,
     )
     if planner.errors:
         raise DeployRejected(planner.errors)
@@ -288,6 +290,7 @@ class _DeployPlanner:
         skipped: Collection[str] = (),
         skipped_jobs: Collection[str] = (),
         live: Collection[str] = (),
+        origin: SpecOrigin = SpecOrigin.FILES,
     ) -> None:
         name, deployment, translated, services, spared, mounted_files = prepared
         self.changes: list[Change] = []
@@ -299,6 +302,7 @@ class _DeployPlanner:
         self._skipped = skipped
         self._skipped_jobs = skipped_jobs
         self._live = live
+        self._origin = origin
         self._view, self.planned_view = view, UncommittedChangesView(view)
         policies = [runtime_policy(spec.labels) for spec in services.values()]  # empty if all services have errors
         compose_mode = not policies or any(policy.is_deployed_with_project for policy in policies)
@@ -446,6 +450,7 @@ class _DeployPlanner:
                 key in recreated,
                 keeps_image=key in self._live,
                 is_requested=key in named or not named,
+                origin=self._origin,
             )
             if existing:
                 self.planned_view.put(existing)
@@ -455,6 +460,8 @@ class _DeployPlanner:
             (admitted,) = self.planned_view.find(Service, "name", spec.name)
             warnings = (*spec_warnings(self.planned_view, admitted.spec), *describe_inactive_settings(self._view, spec))
             self.warnings += [format_service_note(key, text) for text in warnings]
+            private_names = describe_private_names(self.planned_view, admitted.spec, current.get(spec.name.lower()))
+            self.warnings += [format_service_note(key, text) for text in private_names]
 
     def _remove_service(self, service: Service) -> None:
         step = DeployPlanStep(kind="service", name=service.spec.name, action="remove")

@@ -18,7 +18,6 @@ from common.model import (
     ClusterCredentials,
     GitOpsSource,
     Secret,
-    Service,
     Stack,
     StackSpec,
     StackVariables,
@@ -41,7 +40,6 @@ from manager.state.images import pull_credentials
 from manager.state.previews.previews import find_group_of_stack, find_preview_group
 from manager.state.vault import Vault
 from manager.store.base import Change, DeleteObject, PutObject, StoreView
-from manager.validation.confinement import confine_deploy_user_spec
 from manager.validation.version_skew import check_managers_support
 
 _INVALID_BRANCH_CHARS = frozenset(" ~^:?*[\\")
@@ -147,7 +145,6 @@ def find_build_caller(view: StoreView, stack: Stack) -> Caller:
     if stack.follow.user:
         return _require_follow_user(view, stack)
     if user := find_unapproved_user(view, stack):
-        _check_aliases_kept(view, stack)
         return Caller(user, DEPLOY, (stack.spec.name,))
     return Caller(mask_credentials(stack.follow.url))
 
@@ -161,13 +158,6 @@ def describe_unapproved_changes(view: StoreView, stack: Stack) -> str:
         f"Commits have the deploy role, because user {user} changed the stack's variables, files or images. "
         f"To restore the admin role, an admin reviews them and runs `shoal stack sync --approve {stack.spec.name}`."
     )
-
-
-def _check_aliases_kept(view: StoreView, stack: Stack) -> None:
-    """Raise Conflict if the deploy role would remove a name at which other stacks may reach a service."""
-    for service in view.find(Service, "stack", stack.spec.name):
-        if confine_deploy_user_spec(view, service.spec).task_template != service.spec.task_template:
-            raise Conflict(f"service {service.spec.name} needs the admin role for its alias on a shared network")
 
 
 def _require_follow_user(view: StoreView, stack: Stack) -> Caller:

@@ -42,6 +42,7 @@ from manager.stacks.services.rerun import (
 from manager.state.images import pull_credentials
 from manager.state.lookup import node_name
 from manager.state.scoped_view import caller_owns_name, view_for_caller
+from manager.state.services.network_names import SpecOrigin, without_name_scopes
 from manager.state.services.policy import active_update_policy, has_inferred_order, with_policy
 from manager.state.services.port_claims import renew_port_claim
 from manager.state.services.update_order import expected_update_order
@@ -60,7 +61,7 @@ from manager.state.tasks.specs import (
 )
 from manager.state.vault import Vault
 from manager.store.base import PutObject, StoreView
-from manager.validation.admission import admit_new_service, admit_service_update
+from manager.validation.admission import admit_new_service, admit_service_update, with_name_scopes
 from manager.validation.node_policy import with_node_policy
 from manager.validation.references import referenced_object_ids
 from manager.validation.traefik import PlannedMiddlewares
@@ -97,6 +98,7 @@ class DesiredService(NamedTuple):
     recreate: bool = False
     keeps_image: bool = False
     is_requested: bool = True
+    origin: SpecOrigin = SpecOrigin.FILES
 
 
 def plan_service(
@@ -119,17 +121,16 @@ def plan_service(
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     _check_updatable(desired, existing, stack)
     spec = _inherit_restart_markers(view, spec, existing, is_forced=is_retagged or _is_recreated(view, desired))
-    updated = admit_service_update(view, existing, spec, desired.middlewares)
+    updated = admit_service_update(view, existing, spec, desired.middlewares, desired.origin)
     _check_image_exists(desired)
     credentials, previous_credentials = pull_credentials.credentials_after_update(vault, existing, header)
     policies = (runtime_policy(existing.spec.labels), runtime_policy(spec.labels))
     reruns = all(policy.restarts_as_container for policy in policies)
 
-    has_same_spec = is_same_service_spec(_without_markers(existing.spec), _without_markers(updated.spec))
-    if has_same_spec and not _is_update_stuck(existing):
-        kept = existing if existing.spec.labels == updated.spec.labels else updated
+    if kept := _find_kept_service(existing, updated):
         kept = replace(kept, credentials=credentials)
-        return _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns and not existing.stopped)
+        plan = _plan_unchanged_service(view, desired, existing, kept, ids, reruns=reruns and not existing.stopped)
+        return _with_changed_names(view, plan, existing.spec, kept.spec)
 
     step = _describe_update(view, desired, existing, updated)
     if is_retagged:
@@ -143,6 +144,34 @@ def plan_service(
     if reruns and not updated.stopped and (tasks := finished_tasks(view, updated)):  # only those of this version
         return ObjectDeployPlan(step, rerun_tasks(view, updated, tasks, ids))
     return ObjectDeployPlan(step, (PutObject(updated),))
+
+
+def _find_kept_service(existing: Service, updated: Service) -> Service | None:
+    """Return the service to store if the deploy is not an update, because at most its markers or the scopes of its names change."""
+    if _is_update_stuck(existing):
+        return None
+    if _is_same_definition(existing.spec, updated.spec):
+        return existing if existing.spec.labels == updated.spec.labels else updated
+    if _only_name_scopes_differ(existing.spec, updated.spec):
+        return with_name_scopes(existing, updated)
+    return None
+
+
+def _is_same_definition(old: ServiceSpec, new: ServiceSpec) -> bool:
+    return is_same_service_spec(_without_markers(old), _without_markers(new))
+
+
+def _only_name_scopes_differ(old: ServiceSpec, new: ServiceSpec) -> bool:
+    return is_same_service_spec(without_name_scopes(old), without_name_scopes(new))
+
+
+def _with_changed_names(
+    view: StoreView, plan: ObjectDeployPlan, old: ServiceSpec, new: ServiceSpec
+) -> ObjectDeployPlan:
+    if _is_same_definition(old, new):
+        return plan
+    fields = diff_service_specs(view, normalize_service_spec(old), normalize_service_spec(new))
+    return plan._replace(step=replace(plan.step, action="update", fields=[*fields, *plan.step.fields]))
 
 
 def _is_recreated(view: StoreView, desired: DesiredService) -> bool:
@@ -165,10 +194,10 @@ def _renew_volumes(
         templates = (spec.task_template, *existing.past_templates.values())
         forced = max(template.force_update for template in templates) + 1
         spec = replace(spec, task_template=replace(spec.task_template, force_update=forced))
-        version = admit_service_update(view, existing, spec, desired.middlewares).spec_version.index
+        version = admit_service_update(view, existing, spec, desired.middlewares, desired.origin).spec_version.index
 
     labels = {**spec.labels, VOLUMES_RENEWED_LABEL: str(version)}
-    return admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares)
+    return admit_service_update(view, existing, replace(spec, labels=labels), desired.middlewares, desired.origin)
 
 
 def _keep_step(desired: DesiredService) -> DeployPlanStep:
@@ -180,7 +209,7 @@ def _plan_new_service(
 ) -> ObjectDeployPlan:
     header = pull_credentials.normalize_auth_header(desired.registry_auth, spec)
     id = ids()
-    service = admit_new_service(view, id, spec, desired.middlewares)
+    service = admit_new_service(view, id, spec, desired.middlewares, desired.origin)
     service = replace(service, credentials=pull_credentials.seal_service_credentials(vault, id, header))
     if not desired.renew_volumes:
         service = replace(service, former_services=find_former_services(view, stack, spec.name))

@@ -222,10 +222,14 @@ def _normalize_update_config(config: UpdateConfig | None) -> UpdateConfig:
 
 
 def without_mutable_fields(spec: TaskSpec) -> TaskSpec:
-    """Strip the fields that can change without replacing a task: the restart policy, mount creation options and volume data labels."""
+    """Strip the fields that can change without replacing a task: the restart policy, mount creation options and volume data labels.
+
+    The same applies to the names on cluster networks, which belong to the service's endpoints.
+    """
     container = spec.container_spec or ContainerSpec()
     container = replace(container, mounts=[*map(_without_creation_options, container.mounts)])
-    return replace(spec, restart_policy=None, container_spec=container)
+    networks = [replace(each, aliases=[], stack_aliases=[], hostname_scope="") for each in spec.networks]
+    return replace(spec, restart_policy=None, container_spec=container, networks=networks)
 
 
 def _without_creation_options(mount: Mount) -> Mount:

@@ -46,3 +46,21 @@ presence_of() {
     names=$(shoal service ls --format '{{.Name}}') || return
     if grep -q "_$1\$" <<<"$names"; then echo deployed; else echo removed; fi
 }
+
+# add_user NAME FLAG...: creates a user, and a context of the same name.
+add_user() {
+    shoal cluster api enable
+    (cd ~ && shoal user create "$@" && shoal context import "$1" "$1.dockercontext")
+}
+
+# share_service STACK SERVICE [SETTINGS]: writes a project in ~/STACK with one service on the shared network `backend`.
+share_service() {
+    shoal network inspect backend >/dev/null 2>&1 || shoal network create -d overlay --label shoal.shared= backend
+    mkdir -p ~/"$1"
+    echo "{name: $1, services: {$2: {$IDLE, ${3:+$3,} networks: [backend]}}, networks: {backend: {external: true}}}" >~/"$1"/compose.yaml
+}
+
+# visibility_of NAME: whether the stack shop resolves the name.
+visibility_of() {
+    shoal exec shop_web sh -c "sleep 3; if nslookup -type=a $1. >/dev/null; then echo visible; else echo hidden; fi"
+}

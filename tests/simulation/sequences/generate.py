@@ -2,6 +2,7 @@
 
 from random import Random
 
+from tests.simulation.sequences.generate_names import generate_name_steps
 from tests.simulation.sequences.generate_previews import PreviewGenerator
 
 EDITS = {  # each field's weight and values
@@ -108,7 +109,7 @@ MOVING_ACTIONS = ("drain", "move", "replace-node", "join-volumes")  # a worker w
 
 def count_steps(steps: list[str]) -> int:
     """Count the steps that reach the cluster."""
-    return sum(not step.startswith(("edit", "switch")) for step in steps)
+    return sum(not step.startswith(("edit", "name-edit", "switch")) for step in steps)
 
 
 def has_previews(seed: int) -> bool:
@@ -122,6 +123,8 @@ def generate_steps(seed: int, length: int, *, is_virtual: bool = True) -> list[s
         return generate_job_steps(seed, length)
     if is_virtual and seed % 41 == 21:
         return generate_sidecar_steps(seed, length)
+    if is_virtual and seed % 43 in (22, 23):
+        return generate_name_steps(seed, length)
     return _Generator(seed, is_virtual).generate(length)
 
 

@@ -20,7 +20,7 @@ def check_names(view: StoreView) -> None:
         if not (is_listed or preview_in(network.spec.name)):
             continue
         endpoints = _list_endpoints(view, network)
-        records = _build_records(endpoints)
+        records = build_records(endpoints)
         zone = NetworkDnsZone(network.id, network.spec.name)
         for endpoint in endpoints:
             if stack := preview_in(endpoint.service_name):
@@ -47,7 +47,7 @@ def _list_endpoints(view: StoreView, network: Network) -> list[ServiceEndpoint]:
     return [endpoint for endpoint in endpoints if endpoint and endpoint.vip]
 
 
-def _build_records(endpoints: list[ServiceEndpoint]) -> DnsRecordStore:
+def build_records(endpoints: list[ServiceEndpoint]) -> DnsRecordStore:
     table = DnsNameTable()
     table.set_services(endpoints)
     records = DnsRecordStore()

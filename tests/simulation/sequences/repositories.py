@@ -2,6 +2,7 @@
 
 import io
 import json
+from collections.abc import Callable
 from contextlib import chdir
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -12,10 +13,11 @@ from msgspec.structs import replace
 
 from cli.api.client import DaemonClient
 from cli.follow.checkout import deploy_checkout
+from common.auth.caller import DAEMON, Caller
 from common.model import Stack
 from manager.stacks.gitops.build_log import BuildLog
 from manager.stacks.gitops.builds import find_attempt, finish_attempt, queue_commit, start_attempt, with_build
-from manager.stacks.gitops.gitops import read_variables_version
+from manager.stacks.gitops.gitops import find_build_caller, read_variables_version
 from manager.store.base import PutObject
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.world import VAULT, World
@@ -33,9 +35,9 @@ class _Attempt(NamedTuple):
 class VirtualRepositories:
     """Polls only on request. No attempt is ever stopped, so those of older commits and former leaders still try to deploy."""
 
-    def __init__(self, world: World, client: DaemonClient) -> None:
+    def __init__(self, world: World, connect_as: Callable[[Caller], DaemonClient]) -> None:
         self._world = world
-        self._client = client
+        self._connect_as = connect_as
         self._commits: dict[str, dict[str, str]] = {}
         self._heads: dict[str, str] = {}
         self._attempts: list[_Attempt] = []
@@ -99,10 +101,11 @@ class VirtualRepositories:
             "credentials": {},
             "confirmed_commit": attempt.stack.latest_build.confirmed_commit,
         }
+        client = self._connect_as(find_build_caller(self._world.view, attempt.stack) if follow.user else DAEMON)
         events = io.StringIO()
         with TemporaryDirectory(dir="/dev/shm") as checkout, chdir(checkout):
             for name, text in self._commits[commit].items():
                 Path(name).parent.mkdir(exist_ok=True)
                 Path(name).write_text(text)
-            deploy_checkout(self._client, {**job, "attempt": attempt.id, "source": {"Commit": commit}}, events)
+            deploy_checkout(client, {**job, "attempt": attempt.id, "source": {"Commit": commit}}, events)
         return [json.loads(line) for line in events.getvalue().splitlines()]

@@ -17,6 +17,7 @@ from tests.simulation.sequences.follow_steps import FollowSteps
 from tests.simulation.sequences.import_steps import ImportSteps
 from tests.simulation.sequences.invariants import require
 from tests.simulation.sequences.job_steps import JOB_STACK, JobSteps
+from tests.simulation.sequences.name_steps import NameSteps
 from tests.simulation.sequences.overlap_steps import OverlapSteps
 from tests.simulation.sequences.plan_steps import PlanSteps
 from tests.simulation.sequences.preview_steps import PreviewSteps
@@ -63,10 +64,12 @@ class SequenceRunner:
         self._job_steps = None
         self._sidecars = None
         self._previews = None
+        self._names = None
         if isinstance(target, VirtualCluster):
             self._data_steps = DataSteps(target, directory / DATA_STACK, log)
             self._job_steps = JobSteps(target, directory / JOB_STACK, log)
             self._sidecars = SidecarSteps(target, directory / SIDECAR_STACK, log)
+            self._names = NameSteps(target, directory / "names", log)
             self._previews = PreviewSteps(target, self._users[0], log)
 
     def run_step(self, step: str) -> None:
@@ -83,11 +86,12 @@ class SequenceRunner:
                 self._job_steps,
                 self._sidecars,
                 self._previews,
+                self._names,
                 *groups,
             )
             if hasattr(owner, method)
         ]
-        if name in ("edit", "switch"):
+        if name in ("edit", "name-edit", "switch"):
             action(*arguments)
             return
 

@@ -40,13 +40,13 @@ INJECTED_BUGS = {  # by invariant: a sequence, a function and its replacement
     ),
     "preview-resolves-its-own-names": (
         "preview-up 1 token listable",
-        "manager.dispatcher.endpoints._stack_aliases",
+        "manager.dispatcher.endpoints.list_private_aliases",
         lambda *_: (),
     ),
     "preview-names-stay-private": (
         "preview-up 1 token listable",
         "manager.validation.preview_policy.hide_aliases",
-        lambda attachment, _: attachment,
+        lambda _, attachment, __: attachment,
     ),
     "preview-changes-only-its-own": (
         "preview-variable 11 token; preview-rm 1 token",

@@ -145,7 +145,7 @@ class VirtualCluster:
         self._state_changes: list[StateChange] = []
         self._responses: dict[str, Any] = {}
         self._responses_at = world.now
-        self._repositories = VirtualRepositories(world, DaemonClient(ENDPOINT, connect=self._connect))
+        self._repositories = VirtualRepositories(world, self._connect_as)
 
     @property
     def world(self) -> World:
@@ -157,6 +157,12 @@ class VirtualCluster:
 
     def _connect(self, endpoint: Endpoint, timeout: float | None) -> DaemonConnection:
         return DaemonConnection(_Socket(self._daemon.respond), endpoint)
+
+    def _connect_as(self, caller: Caller) -> DaemonClient:
+        def respond(request: bytes) -> bytes:
+            return self._daemon.respond(request if caller == DAEMON else _forward_as(caller, request))
+
+        return DaemonClient(ENDPOINT, connect=lambda endpoint, _: DaemonConnection(_Socket(respond), endpoint))
 
     def now(self) -> float:
         return self._world.now.timestamp()

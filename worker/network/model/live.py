@@ -141,14 +141,14 @@ class LiveNetwork:
             gateway6=self._gateway(allocated, 6),
             sysctls=sysctls,
             dns_names=self._local_dns_names(spec, settings),
-            fallback_name=self._fallback_name(spec),
+            private_name=self._private_name(spec),
             settings=settings,
         )
         self._store_endpoint(spec, endpoint)
         return endpoint
 
-    def _fallback_name(self, spec: NetworkSandboxSpec) -> str:
-        """Return a confined task's custom hostname on a shared network, where it could capture another stack's traffic."""
+    def _private_name(self, spec: NetworkSandboxSpec) -> str:
+        """Return a confined task's custom hostname on a shared network, which only the managers can publish to other stacks."""
         is_shared = self.cluster and SHARED_LABEL in self.model.spec.labels
         is_custom = spec.hostname != spec.container_id[:12]
         return spec.hostname.lower() if spec.confined and is_shared and is_custom else ""
@@ -156,7 +156,7 @@ class LiveNetwork:
     def _local_dns_names(self, spec: NetworkSandboxSpec, settings: EndpointSettings) -> list[str]:
         if not self.embedded_dns:
             return []
-        if self._fallback_name(spec):
+        if self._private_name(spec):
             spec = msgspec.structs.replace(spec, hostname="")
         return container_dns_names(spec, settings)
 

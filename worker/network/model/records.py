@@ -47,7 +47,7 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     gateway6: str = ""
     sysctls: dict[str, str] = {}
     dns_names: list[str] = []
-    fallback_name: str = ""  # in lowercase; resolves only while nothing else on the network has this name
+    private_name: str = msgspec.field(name="fallback_name", default="")  # in lowercase; only its stack resolves it
     settings: EndpointSettings = EndpointSettings()  # as requested
 
     @property

@@ -7,21 +7,22 @@ them for the resolver. worker/network/resolver/names.py describes the record kin
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec.structs import replace
 
 from common.protocol.wire import Backend, Peer, ServiceEndpoint
 from worker.network.model.records import NetworkEndpoint, parse_cidr_address
-from worker.network.resolver.names import RECORD_KINDS, dns_records_checksum, single_replica_key, stack_record_key
+from worker.network.resolver.names import (
+    RECORD_KINDS,
+    dns_records_checksum,
+    is_stack_record_key,
+    single_replica_key,
+    stack_record_key,
+)
 
 RecordChanges = dict[str, dict[str, dict[str, Any]]]  # network → kind → key → value, or None if deleted
 RecordLayer = dict[str, dict[str, dict[str, Any]]]
-
-
-class _Fallback(NamedTuple):
-    stack: str
-    addresses: list[str]
 
 
 class DnsNameTable:
@@ -30,7 +31,6 @@ class DnsNameTable:
     def __init__(self) -> None:
         self._containers: dict[str, dict[str, dict[str, list[str]]]] = {}  # network, name, container → addresses
         self._owners: dict[str, dict[str, str]] = {}  # network, address → container name
-        self._fallbacks: dict[tuple[str, str], dict[str, _Fallback]] = {}  # by network and name, then by container
         self._services: RecordLayer = {}
         self._remote_containers: RecordLayer = {}
         self._dirty_keys: dict[tuple[str, str, str], None] = {}
@@ -38,21 +38,17 @@ class DnsNameTable:
     def add(self, container_id: str, endpoint: NetworkEndpoint, stack: str = "") -> None:
         addresses = _endpoint_addresses(endpoint)
         names = self._containers.setdefault(endpoint.network_id, {})
-        for name in map(str.lower, endpoint.dns_names):
+        for name in _container_record_keys(endpoint, stack):
             names.setdefault(name, {})[container_id] = addresses
             self._mark_dirty(endpoint.network_id, "names", name)
         if endpoint.dns_names:
             owners = self._owners.setdefault(endpoint.network_id, {})
             owners.update(dict.fromkeys(addresses, endpoint.dns_names[0]))
             self._mark_dirty(endpoint.network_id, "owners", *addresses)
-        if endpoint.fallback_name:
-            fallbacks = self._fallbacks.setdefault((endpoint.network_id, endpoint.fallback_name), {})
-            fallbacks[container_id] = _Fallback(stack, addresses)
-            self._mark_dirty(endpoint.network_id, "names", endpoint.fallback_name)
 
-    def remove(self, container_id: str, endpoint: NetworkEndpoint) -> None:
+    def remove(self, container_id: str, endpoint: NetworkEndpoint, stack: str = "") -> None:
         names = self._containers.get(endpoint.network_id, {})
-        for name in map(str.lower, endpoint.dns_names):
+        for name in _container_record_keys(endpoint, stack):
             owners = names.get(name, {})
             owners.pop(container_id, None)
             if not owners:
@@ -61,11 +57,6 @@ class DnsNameTable:
         for address in _endpoint_addresses(endpoint):
             self._owners.get(endpoint.network_id, {}).pop(address, None)
             self._mark_dirty(endpoint.network_id, "owners", address)
-        if fallbacks := self._fallbacks.get((endpoint.network_id, endpoint.fallback_name)):
-            fallbacks.pop(container_id, None)
-            if not fallbacks:
-                del self._fallbacks[endpoint.network_id, endpoint.fallback_name]
-            self._mark_dirty(endpoint.network_id, "names", endpoint.fallback_name)
 
         if not names:
             self._containers.pop(endpoint.network_id, None)
@@ -87,8 +78,6 @@ class DnsNameTable:
                 for name in (endpoint.service_name, *endpoint.aliases, *endpoint.stack_aliases):
                     records["names"][single_replica_key(endpoint.service_name, name)] = []
         self._mark_differences(self._services, layer)
-        for network, name in self._fallbacks:
-            self._mark_dirty(network, "names", name)
         self._services = layer
 
     def set_remote_containers(self, peers: Iterable[Peer]) -> None:
@@ -126,9 +115,6 @@ class DnsNameTable:
             self._mark_dirty(network, "owners", *owners)
         for layer in (self._services, self._remote_containers):
             self._mark_differences({}, layer)
-        for network, name in self._fallbacks:
-            if self._fallback_addresses(network, name):
-                self._mark_dirty(network, "names", name)
         return self.pop_changes()
 
     def _build_changes(self, dirty: Iterable[tuple[str, str, str]]) -> RecordChanges:
@@ -141,12 +127,6 @@ class DnsNameTable:
         for key in keys:
             self._dirty_keys[network, kind, key] = None
 
-    def _fallback_addresses(self, network: str, name: str) -> list[list[str]]:
-        """Omit a container whose own stack has a service of this name, which must not resolve for other stacks."""
-        taken = self._services.get(network, {}).get("names", {})
-        fallbacks = self._fallbacks.get((network, name), {}).values()
-        return [each.addresses for each in fallbacks if stack_record_key(each.stack, name) not in taken]
-
     def _mark_differences(self, before: RecordLayer, after: RecordLayer) -> None:
         for network in before.keys() | after.keys():
             for kind in RECORD_KINDS:
@@ -158,9 +138,9 @@ class DnsNameTable:
         layered = [layer.get(network, {}).get(kind, {}).get(key) for layer in (self._services, self._remote_containers)]
         if kind == "names":
             local = self._containers.get(network, {}).get(key)
-            lists = [*local.values()] if local is not None else []
-            lists += [addresses for addresses in layered if addresses is not None]
-            lists = lists or self._fallback_addresses(network, key)
+            lists = [addresses for addresses in layered if addresses is not None]
+            if local is not None and not (lists and is_stack_record_key(key)):  # a private name diverts no service
+                lists = [*local.values(), *lists]
             return [*dict.fromkeys(a for addresses in lists for a in addresses)] if lists else None
         if kind == "owners" and (owner := self._owners.get(network, {}).get(key)) is not None:
             return owner
@@ -184,6 +164,13 @@ def _keyed_records(
     for name, value in records:
         if endpoint.service_name not in name.split("."):
             yield stack_record_key(endpoint.stack, name), value
+
+
+def _container_record_keys(endpoint: NetworkEndpoint, stack: str) -> list[str]:
+    keys = [name.lower() for name in endpoint.dns_names]
+    if endpoint.private_name:
+        keys.append(stack_record_key(stack, endpoint.private_name))
+    return keys
 
 
 def _endpoint_addresses(endpoint: NetworkEndpoint) -> list[str]:

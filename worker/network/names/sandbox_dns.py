@@ -116,7 +116,7 @@ class SandboxDns:
 
     def _unregister(self, record: SandboxRecord) -> None:
         for endpoint in record.endpoints:
-            self._names.remove(record.id, endpoint)
+            self._names.remove(record.id, endpoint, record.spec.stack)
 
     async def _reopen(self, container_id: str) -> DnsSockets | None:
         record = next((r for r in self.records.load_sandboxes() if r.id == container_id), None)

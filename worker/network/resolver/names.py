@@ -138,6 +138,10 @@ def stack_record_key(stack: str, name: str) -> str:
     return f"{stack.lower()}/{name}"
 
 
+def is_stack_record_key(key: str) -> bool:
+    return "/" in key
+
+
 def single_replica_key(service: str, name: str) -> str:
     return f"{service}@{name}".lower()
 

@@ -193,6 +193,7 @@ UNSUPPORTED_CASES: dict[str, tuple[Json, str]] = {
 DERIVED_CASES: dict[str, tuple[Json, Any]] = {
     "networks": ({"Networks": [{"Target": "host"}]}, []),
     "confined": ({"Confined": False}, True),
+    "hostname_scope": ({"TaskTemplate": {"Networks": [{"Target": "shop_net", "HostnameScope": "network"}]}}, ""),
     "traefik": ({"Traefik": True}, False),
     "traefik_middlewares": ({"TraefikMiddlewares": {"traefik.http.middlewares.zip.compress": "true"}}, {}),
     "middleware_sources": ({"MiddlewareSources": {"zip": ["blog"]}}, {}),
@@ -312,7 +313,7 @@ RULE_VIOLATIONS: dict[Rule, list[Json]] = {
     Rule.IMAGE: [container(Image="localhost:5000/blog/web")],
     Rule.CONTAINER_NAME: [container(ContainerName="blog_main")],
     Rule.MOUNT: [mount(Source="blog_data"), mount(Type="image", Source="localhost:5000/blog/web")],
-    Rule.NETWORK_ALIASES: [{"TaskTemplate": {"Networks": [{"Target": "shared", "Aliases": ["blog_web"]}]}}],
+    Rule.ATTACHMENT: [{"TaskTemplate": {"Networks": [{"Target": "shared", "Aliases": ["blog_web"]}]}}],
     Rule.LOG_DRIVER: [{"TaskTemplate": {"LogDriver": {"Name": "syslog"}}}],
     Rule.CAPABILITY: [container(CapabilityAdd=["CAP_SYS_ADMIN"])],
     Rule.NOT_NEGATIVE: [container(OomScoreAdj=-1)],

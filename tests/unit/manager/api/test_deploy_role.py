@@ -337,6 +337,19 @@ async def test_new_alias_on_a_shared_network_stays_within_the_stack(manager: Api
         assert attachment == {"Target": attachment["Target"], field: ["postgres"]}
 
 
+async def test_admin_publishes_the_name_of_a_job_without_running_it_again(manager: Api, alice: dict[str, str]) -> None:
+    await manager.post("/networks/create", {"Name": "open", "Driver": "overlay", "Labels": {"shoal.shared": ""}})
+    job = {"networks": ["open"], "deploy": {"mode": "replicated-job"}}
+    request = deploy_request(project(seed=job) | {"networks": {"open": {"external": True}}})
+    await manager.post(f"{STACKS}/shop", request, alice)
+    before = await manager.get("/services/shop_seed")
+
+    await manager.post(f"{STACKS}/shop", request)
+    after = await manager.get("/services/shop_seed")
+    assert after["Spec"]["TaskTemplate"]["Networks"][0]["Aliases"] == ["seed"]
+    assert after["JobStatus"] == before["JobStatus"]
+
+
 async def test_user_hooks_are_dropped_when_admin_adds_privileges(manager: Api, alice: dict[str, str]) -> None:
     """Docker clients do not show hooks, so an admin who adds a bind mount with one would unknowingly expose it to the user's hooks."""
     hook = {"PostStart": [{"Command": ["id"]}]}

@@ -167,7 +167,9 @@ async def test_deploy_user_cannot_choose_derived_field(manager: Api, name: str) 
         after = merge(merge(BASE_SPEC, container(Args=["new"])), change)
         check_accepted(await call_entry_point(manager, entry_point, ALICE, BASE_SPEC, after))
         (service,) = manager.store.view().all(Service)
-        assert getattr(service.spec, name) in (expected, service.spec.task_template.networks), entry_point.__name__
+        networks = service.spec.task_template.networks
+        holder = service.spec if hasattr(service.spec, name) else networks[0]
+        assert getattr(holder, name) in (expected, networks), entry_point.__name__
 
 
 @pytest.mark.parametrize(

@@ -336,7 +336,7 @@ def test_query_defaults() -> None:
 @pytest.mark.parametrize(
     ("label", "confined", "hostname", "resolves_to_task"),
     [
-        (SHARED_LABEL, True, "driver", True),
+        (SHARED_LABEL, True, "driver", False),
         (SHARED_LABEL, True, "db", False),
         (SHARED_LABEL, True, "Shop_DB", False),
         (SHARED_LABEL, True, "cache", False),
@@ -345,7 +345,7 @@ def test_query_defaults() -> None:
         ("other", True, "db", True),
     ],
 )
-def test_task_hostname_resolves_unless_it_is_confined_and_takes_a_shared_name(
+def test_node_publishes_task_hostname_unless_it_is_confined_on_a_shared_network(
     label: str, confined: bool, hostname: str, resolves_to_task: bool
 ) -> None:
     ipam = IPAM(config=[IPAMPool(subnet="10.0.1.0/24", gateway="10.0.1.1")])
@@ -356,13 +356,13 @@ def test_task_hostname_resolves_unless_it_is_confined_and_takes_a_shared_name(
     address = allocated.ipv4.partition("/")[0]
     synced = SyncedNames()
 
-    def resolve() -> list[str]:
+    def resolve(stack: str = "blog") -> list[str]:
         names = synced.names
         assert names.checksums() == synced.table.checksums()
-        return names.resolve(hostname.lower(), zones, "blog") or []
+        return names.resolve(hostname.lower(), zones, stack) or []
 
     synced.table.add("c", allocated, "staging")
-    assert resolve() == [address]
+    assert resolve("staging") == [address]
 
     other = ServiceEndpoint(service_id="a", service_name="shop_db", network_id=model.id, stack="shop", aliases=["db"])
     own = ServiceEndpoint(
@@ -370,6 +370,8 @@ def test_task_hostname_resolves_unless_it_is_confined_and_takes_a_shared_name(
     )
     synced.table.set_services([other, own])
     assert (address in resolve()) == resolves_to_task
+    assert (address in resolve("staging")) == (hostname != "cache")
 
-    synced.table.remove("c", allocated)
+    synced.table.remove("c", allocated, "staging")
     assert not resolve()
+    assert not resolve("staging")
