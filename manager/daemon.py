@@ -214,7 +214,9 @@ async def _serve(
             OidcApi(context, settings),
             WebSettingsApi(context),
         )
-        app = create_local_app([*routes(context), *chain.from_iterable(api.routes() for api in apis)], store)
+        app = create_local_app(
+            [*routes(context), *chain.from_iterable(api.routes() for api in apis)], store, context.vault
+        )
         app.on_shutdown.append(dispatcher.close_all_sessions)
         settings.manager_socket.parent.mkdir(parents=True, exist_ok=True, mode=0o711)
         await stack.enter_async_context(serve(app, settings.manager_socket))

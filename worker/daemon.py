@@ -58,6 +58,7 @@ from worker.api.access.auth import ApiAuthenticator
 from worker.api.access.deploy_access import DeployRoleAccessControl
 from worker.api.access.deploy_images import DeployRoleImageAccess
 from worker.api.access.preview_access import PreviewAccess
+from worker.api.access.private_values import PrivateValueReader
 from worker.api.backups import backup_targets, backups, cluster_recovery
 from worker.api.backups.backup_files import LocalBackupFiles, backup_file_routes
 from worker.api.builds import build, content
@@ -447,7 +448,8 @@ class WorkerDaemon:
         pool = NodeTunnelPool(membership, tunnel.connect_local)
         stack.push_async_callback(pool.close)
         tls = self._api_listener.tls
-        authenticate = self._sandbox_socket.authenticate_before(ApiAuthenticator(users, tls).authenticate)
+        authenticator = ApiAuthenticator(users, tls, PrivateValueReader(manager, self._containers.list).read)
+        authenticate = self._sandbox_socket.authenticate_before(authenticator.authenticate)
         public = (
             UnauthenticatedEndpoints(users, dashboard_enabled=settings.dashboard).dispatch
             if settings.dashboard or settings.oidc_issuer

@@ -9,8 +9,8 @@ from typing import Any, TextIO
 
 from cli.show.build import PlainBuildDisplay
 from cli.show.status_area import StatusLines
-from cli.stack.commit.plan_masking import MASK, MIN_SECRET_LENGTH
-from common.masking import mask_credentials
+from common.masking import MASK, mask_credentials
+from common.value_masking import MIN_SECRET_LENGTH
 
 _MAX_TEXT_LENGTH = 4096  # characters per event; the readers limit the length of a line
 

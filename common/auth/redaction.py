@@ -2,7 +2,7 @@
 
 Fields declare what is masked (common/model/policy.py). A declaration applies to its JSON key at any depth and in any spelling, so it
 also covers the same setting in a container, an image or a compose project. In driver options and compose projects, users choose the
-keys, so only the values of allowlisted keys are shown.
+keys, so only the values of allowlisted keys are shown. command_redaction.py masks the values of variables inside commands.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import msgspec
 from aiohttp import web
 
 from common.auth.caller import VIEW, Caller
+from common.auth.command_redaction import CommandRedactor, ValueReader, ValuesByStack, may_show_command
 from common.masking import MASK, mask_credentials, mask_url_query
 from common.model import ConfigSpec, NodeDescription, ServiceSpec, VolumePlacementSpec
 from common.model.container import HostConfig
@@ -48,19 +49,24 @@ _HISTORY_VARIABLES = re.compile(r"(\b(?:ENV|ARG)\s+[^\s=]+|\|\d+ [^\s=]+)[\s=].*
 _decode, _encode = msgspec.json.decode, msgspec.json.encode
 
 
-async def redact_response(response: web.StreamResponse, caller: Caller) -> web.StreamResponse:
+async def redact_response(response: web.StreamResponse, caller: Caller, read_values: ValueReader) -> web.StreamResponse:
     if caller.role != VIEW or not isinstance(response, web.Response) or response.content_type != "application/json":
         return response
     if body := response.body:
         assert isinstance(body, bytes)
-        response.body = (
-            await asyncio.to_thread(_redact_json, body) if len(body) > _MAX_INLINE_SIZE else _redact_json(body)
-        )
+        values = await read_values() if may_show_command(body) else {}
+        if values or len(body) > _MAX_INLINE_SIZE:
+            response.body = await asyncio.to_thread(_redact_json, body, values)
+        else:
+            response.body = _redact_json(body, values)
     return response
 
 
-def _redact_json(body: bytes) -> bytes:
-    return _encode(without_secrets(_decode(body)))
+def _redact_json(body: bytes, values: ValuesByStack) -> bytes:
+    document = _decode(body)
+    if values:
+        document = CommandRedactor(values).redact(document)
+    return _encode(without_secrets(document))
 
 
 def without_secrets(value: Any) -> Any:
@@ -80,6 +86,8 @@ def _redact_field(name: str, value: Any) -> Any:
             return {section: _redact_compose_section(objects) for section, objects in value.items()}
         case "LogConfig", {"Config": dict(options)}:
             return {**value, "Config": _redact_options(options)}
+        case "annotations", dict():  # of an image's manifest, not of a container
+            return without_secrets(value)
         case "CreatedBy" | "Description", str():
             return _redact_history_step(value)
         case "OnBuild", list():

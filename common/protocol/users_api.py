@@ -13,6 +13,7 @@ from common.ids import random_secret
 
 USERS_PATH = "/shoal/v1/users"
 USERS_SYNC_PATH = "/shoal/v1/users/current"  # returns once this manager has all previously acknowledged writes
+PRIVATE_VALUES_PATH = "/shoal/v1/users/private-values"  # returns what the node masks in commands for the view role
 CREDENTIAL_USE_PATH = "/shoal/v1/users/used"  # the node reports used credentials
 DASHBOARD_TOKEN_PATH = "/shoal/v1/users/page"  # creates and revokes dashboard tokens
 PROVIDER_PATH = "/shoal/v1/users/provider"  # returns the OIDC provider, and completes a sign-in

@@ -23,18 +23,21 @@ from common.errors import Unavailable
 from common.identity.manager_start import DAEMON_TOKEN_HEADER
 from common.identity.tls import NodeTlsContexts
 from common.text.addresses import split_address
+from manager.api.access.private_values import PrivateValues
 from manager.api.cluster.ca import NodeCertificateApi
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.context import Context
 from manager.state.access import audit
+from manager.state.vault import Vault
 from manager.store.base import Store
 
 _LOCAL_API_PREFIX = "/shoal/v1/"  # requests from the local daemon need no quorum
 _GUARD: web.AppKey[PeerAuthorizer] = web.AppKey("guard", PeerAuthorizer)
+_PRIVATE_VALUES: web.AppKey[PrivateValues] = web.AppKey("private_values", PrivateValues)
 log = structlog.get_logger()
 
 
-def create_local_app(routes: Iterable[web.RouteDef], store: Store) -> web.Application:
+def create_local_app(routes: Iterable[web.RouteDef], store: Store, vault: Vault | None = None) -> web.Application:
     """Build the application for the UNIX socket. GET requests outside /shoal/v1/ are linearizable."""
 
     @web.middleware
@@ -46,7 +49,8 @@ def create_local_app(routes: Iterable[web.RouteDef], store: Store) -> web.Applic
     app = http.create_http_application()
     app.middlewares.append(authorize_caller)
     app.middlewares.append(read_barrier)
-    app.router.add_routes(routes)
+    app[_PRIVATE_VALUES] = PrivateValues(store, vault)
+    app.router.add_routes([*app[_PRIVATE_VALUES].routes(), *routes])
     return app
 
 
@@ -64,7 +68,7 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
     resource = request.match_info.route.resource
     if resource is not None:
         route_policy.check_route_access(user, request.method, resource.canonical)
-    return await redact_response(await handler(request), user)
+    return await redact_response(await handler(request), user, request.app[_PRIVATE_VALUES].read)
 
 
 @asynccontextmanager

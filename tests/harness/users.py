@@ -28,6 +28,7 @@ from tests.harness.ports import free_port
 from tests.harness.serving import background_tasks
 from worker.api import server
 from worker.api.access.auth import ApiAuthenticator
+from worker.api.access.private_values import PrivateValueReader
 from worker.api.public_endpoints import UnauthenticatedEndpoints
 from worker.api.transport.tls import ApiTls
 from worker.membership.authenticator import UserAuthenticator
@@ -114,7 +115,7 @@ async def serve_user_api(folder: Path, routes: Routes, *, page: bool = False, **
             users, tls = UserAuthenticator(client, membership), ApiTls(settings, membership, client)
             api = server.create_api_app(
                 routes(client),
-                ApiAuthenticator(users, tls).authenticate,
+                ApiAuthenticator(users, tls, PrivateValueReader(client, tuple).read).authenticate,
                 public_endpoints=UnauthenticatedEndpoints(users).dispatch if page else None,
             )
             async with background_tasks(users.watch_user_updates(), tls.run()), server.serve_api(api, settings, tls):

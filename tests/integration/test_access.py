@@ -157,7 +157,7 @@ async def test_every_api_route_requires_an_authorized_certificate(tmp_path: Path
         is_standalone=True, identity=standalone_identity(), wait_for_trust_change=asyncio.Event().wait
     )
     tls = ApiTls(settings, standalone, MagicMock())
-    check = ApiAuthenticator(MagicMock(), tls).authenticate
+    check = ApiAuthenticator(MagicMock(), tls, MagicMock()).authenticate
     app = stub_handlers(
         api.create_api_app(
             [*metrics.MetricsEndpoint(*[MagicMock()] * 11).routes(), *WorkerDaemon.shared_routes(MagicMock())], check

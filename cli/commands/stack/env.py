@@ -24,7 +24,7 @@ from cli.show.units import format_timestamp_age
 from cli.stack.checkout.user import deploying_user
 from cli.stack.checkout.variables import require_stored_variables, stored_values_path
 from cli.stack.commit.plan import format_deploy_plan, print_plan_notes
-from cli.stack.commit.plan_masking import MASK, mask_plan_values, show_values_option
+from cli.stack.commit.plan_masking import mask_plan_values, show_values_option
 from cli.stack.commit.request import STACKS_PATH
 from cli.stack.confirm.announce import announce_remote_target, announce_target
 from cli.stack.import_target import find_import_target
@@ -41,6 +41,7 @@ from common.compose.variables import (
     with_plain_keys,
 )
 from common.composefile.reader import ProjectFileReader
+from common.masking import MASK
 from common.text.suggest import did_you_mean
 
 if TYPE_CHECKING:

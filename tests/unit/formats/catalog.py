@@ -8,6 +8,7 @@ from typing import Any
 
 import cli.dashboard.server
 import common.auth.caller
+import common.auth.command_redaction
 import common.identity.certificate
 import common.identity.identity
 import common.identity.manager_start
@@ -564,6 +565,7 @@ ROOTS = {**STORED, **SHARED, **LOG, **MESSAGES, **FILES, **API, **EXTERNAL}
 
 # Structs whose field names never leave the process. An entry covers its subclasses.
 INTERNAL: tuple[type, ...] = (
+    common.auth.command_redaction.StackValues,  # between a manager and its own daemon
     common.identity.certificate.Certificate,
     common.identity.tls.PeerIdentity,
     common.identity.token.JoinToken,

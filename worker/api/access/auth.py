@@ -20,10 +20,12 @@ from aiohttp import web
 from common.api.http import Handler, client_address
 from common.auth import caller, route_policy, tickets
 from common.auth.caller import Caller
+from common.auth.command_redaction import ValueReader
 from common.auth.redaction import redact_response
 from common.errors import Forbidden, Unauthorized
 from common.identity.tls import ROLES_BY_OU
 from common.protocol.users_api import USER_OU
+from worker.api.access.private_values import VALUE_READER
 from worker.api.http import route_name
 from worker.api.transport.tls import ApiTls
 from worker.membership.authenticator import AuthenticatedUser, UserAuthenticator
@@ -43,7 +45,8 @@ async def authenticate_unix_peer(request: web.Request, handler: Handler) -> web.
 class ApiAuthenticator:
     """Provides the authentication middleware for an API that is also served over TCP."""
 
-    def __init__(self, users: UserAuthenticator, tls: ApiTls) -> None:
+    def __init__(self, users: UserAuthenticator, tls: ApiTls, read_values: ValueReader) -> None:
+        self._read_values = read_values
         self._users = users
         self._tls = tls
 
@@ -67,8 +70,9 @@ class ApiAuthenticator:
         identity = credential.as_caller(client_address(request))
         caller.set_caller(identity)
         authorize_route(request, identity)
+        request[VALUE_READER] = self._read_values
         with self._users.track_connection(credential, request):
-            return await redact_response(await handler(request), identity)
+            return await redact_response(await handler(request), identity, self._read_values)
 
     async def _authenticate_user(self, request: web.Request, connection: ssl.SSLObject) -> AuthenticatedUser | None:
         """Return the cluster user's credential, or None for a certificate signed by --tls-ca. Raises Unauthorized and Unavailable."""

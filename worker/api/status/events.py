@@ -16,7 +16,9 @@ from common.api import http
 from common.api.filters import QueryFilters
 from common.api.timestamps import parse_timestamp_ns
 from common.auth import caller
+from common.auth.command_redaction import CommandRedactor, may_show_command
 from common.auth.redaction import redact_labels
+from worker.api.access.private_values import VALUE_READER
 from worker.api.versions.negotiation import api_version_of_request
 from worker.api.versions.serving import adapt_response_to_api_version
 from worker.host.events import EngineEvent, EventBus
@@ -85,6 +87,8 @@ async def _encode_events(
             fields = _with_legacy_fields(event)
             if caller.current_caller().role == caller.VIEW:  # the attributes include the object's labels
                 fields["Actor"]["Attributes"] = redact_labels(event.actor.attributes)
+                if may_show_command(msgspec.json.encode(fields)):
+                    fields = CommandRedactor(await request[VALUE_READER]()).redact(fields)
             yield prefix + msgspec.json.encode(adapt_response_to_api_version("GET /events", request, fields)) + b"\n"
 
 

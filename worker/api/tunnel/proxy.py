@@ -48,6 +48,7 @@ _STRIPPED_HEADERS = {
     caller.CALLER_HEADER.lower(),
 }
 _INSPECT_ENDPOINT, _EXEC_ENDPOINT = "GET /containers/{id}/json", "POST /containers/{id}/exec"
+_REDACTED_ENDPOINTS = (_INSPECT_ENDPOINT, "GET /containers/{id}/top")
 _UNKNOWN_ENDPOINT_BODY = b'"page not found"'  # a node's response to an unknown endpoint
 
 
@@ -117,8 +118,8 @@ class RemoteContainerProxy:
                 raise NotFound(f"{error.message}: {detail}: {hint}", *error.objects) from None
             if endpoint == _INSPECT_ENDPOINT:
                 self._last_inspected = {name: _cache_entry(location, CONTAINER_CACHE_TTL)}
-                if caller.current_caller().role == VIEW:
-                    return await self._inspect_redacted(request, location)
+            if endpoint in _REDACTED_ENDPOINTS and caller.current_caller().role == VIEW:
+                return await self._fetch_for_redaction(request, endpoint, location)
             return await self._forward(request, endpoint, location, f"{error.message}: {detail}")
 
     async def _skip_replaced_container(self, request: web.Request) -> None:
@@ -150,9 +151,11 @@ class RemoteContainerProxy:
         peers = [node for node in nodes if node.node_id != self._membership.node_id]
         return await find_standalone_container(self._pool, peers, name) if peers else None
 
-    async def _inspect_redacted(self, request: web.Request, location: ContainerLocation) -> web.Response:
-        """Return the inspect document as a local response, so that it is redacted for the view role."""
-        return json_response(await self._pool.get(location, _rewrite_target(request, _INSPECT_ENDPOINT, location)))
+    async def _fetch_for_redaction(
+        self, request: web.Request, endpoint: str, location: ContainerLocation
+    ) -> web.Response:
+        """Return the document as a local response, so that it is redacted for the view role."""
+        return json_response(await self._pool.get(location, _rewrite_target(request, endpoint, location)))
 
     async def _forward(
         self, request: web.Request, endpoint: str, location: ContainerLocation, prefix: str

@@ -98,7 +98,7 @@ async def open_manager_api() -> AsyncIterator[Api]:
         )
         extra_apis = WebSettingsApi(context), RegistryCredentialsApi(context, fake_registry_login)
         all_routes = [*routes(context), *chain.from_iterable(part.routes() for part in extra_apis)]
-        async with TestClient(TestServer(create_local_app(all_routes, store))) as client:
+        async with TestClient(TestServer(create_local_app(all_routes, store, vault))) as client:
             api = Api(context, store, client)
             await api.settle()
             yield api
