@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing
 from functools import cache
 from typing import Any
 
@@ -60,6 +61,23 @@ async def redact_response(response: web.StreamResponse, caller: Caller, read_val
         else:
             response.body = _redact_json(body, values)
     return response
+
+
+async def redact_json_lines(
+    chunks: AsyncGenerator[bytes, None], read_values: ValueReader
+) -> AsyncGenerator[bytes, None]:
+    """Redact a stream for the view role. Each line must end at the end of a chunk."""
+    parts = []
+    async with aclosing(chunks):
+        async for chunk in chunks:
+            parts.append(chunk)
+            if not chunk.endswith(b"\n"):
+                continue
+            line = b"".join(parts)
+            parts.clear()
+            if may_show_command(line):
+                line = await asyncio.to_thread(_redact_json, line, await read_values()) + b"\n"
+            yield line
 
 
 def _redact_json(body: bytes, values: ValuesByStack) -> bytes:

@@ -23,7 +23,7 @@ from common.errors import Unavailable
 from common.identity.manager_start import DAEMON_TOKEN_HEADER
 from common.identity.tls import NodeTlsContexts
 from common.text.addresses import split_address
-from manager.api.access.private_values import PrivateValues
+from manager.api.access.private_values import PRIVATE_VALUES, PrivateValues
 from manager.api.cluster.ca import NodeCertificateApi
 from manager.auth.ca.authorizer import PeerAuthorizer
 from manager.context import Context
@@ -33,7 +33,6 @@ from manager.store.base import Store
 
 _LOCAL_API_PREFIX = "/shoal/v1/"  # requests from the local daemon need no quorum
 _GUARD: web.AppKey[PeerAuthorizer] = web.AppKey("guard", PeerAuthorizer)
-_PRIVATE_VALUES: web.AppKey[PrivateValues] = web.AppKey("private_values", PrivateValues)
 log = structlog.get_logger()
 
 
@@ -49,8 +48,8 @@ def create_local_app(routes: Iterable[web.RouteDef], store: Store, vault: Vault 
     app = http.create_http_application()
     app.middlewares.append(authorize_caller)
     app.middlewares.append(read_barrier)
-    app[_PRIVATE_VALUES] = PrivateValues(store, vault)
-    app.router.add_routes([*app[_PRIVATE_VALUES].routes(), *routes])
+    app[PRIVATE_VALUES] = PrivateValues(store, vault)
+    app.router.add_routes([*app[PRIVATE_VALUES].routes(), *routes])
     return app
 
 
@@ -68,7 +67,7 @@ async def authorize_caller(request: web.Request, handler: http.Handler) -> web.S
     resource = request.match_info.route.resource
     if resource is not None:
         route_policy.check_route_access(user, request.method, resource.canonical)
-    return await redact_response(await handler(request), user, request.app[_PRIVATE_VALUES].read)
+    return await redact_response(await handler(request), user, request.app[PRIVATE_VALUES].read)
 
 
 @asynccontextmanager

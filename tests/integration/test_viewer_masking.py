@@ -128,7 +128,7 @@ def _read(site: Site, user: str, *paths: str, method: str = "GET", timeout: int 
 def _read_everything(site: Site, user: str) -> str:
     urls = [*_list_urls(site)]
     documents = _read(site, user, *filterfalse(ENDLESS.search, urls))
-    streams = _read(site, user, *filter(ENDLESS.search, urls), timeout=1)
+    streams = _read(site, user, *filter(ENDLESS.search, urls), timeout=3)
     return documents + streams + _read(site, user, "/shoal/v1/checkup", method="POST")
 
 
@@ -152,4 +152,5 @@ def test_viewer_sees_commands_without_values(site: Site) -> None:
     assert '"Test":["CMD-SHELL","***"]' in text
     assert "post_start command '***' exited with status 1" in text
     assert "exec_start: ***" in text
+    assert '"type":"all"' in text  # the stream of changes has started
     assert "sleep 1000; : ***" in text

@@ -79,3 +79,6 @@ class PrivateValues:
         for revision in source.revisions:
             for template in unseal_templates(source, revision, self._vault).values():
                 yield from template.stored.items()
+
+
+PRIVATE_VALUES: web.AppKey[PrivateValues] = web.AppKey("private_values", PrivateValues)

@@ -18,8 +18,10 @@ from aiohttp import web
 
 from common.api import http
 from common.auth import caller
+from common.auth.redaction import redact_json_lines
 from common.model import Node, Service, Stack, Task, VolumePlacement
 from common.model.kinds import kind_noun
+from manager.api.access.private_values import PRIVATE_VALUES
 from manager.api.base import Endpoints
 from manager.api.status.summaries import (
     ObjectSummary,
@@ -51,6 +53,8 @@ class ClusterWatchApi(Endpoints):
 
     async def watch(self, request: web.Request) -> web.StreamResponse:
         updates = self._stream_updates(request.query.get("stack", ""))
+        if caller.current_caller().role == caller.VIEW:  # the errors of tasks quote the commands of hooks
+            updates = redact_json_lines(updates, request.app[PRIVATE_VALUES].read)
         return await http.stream_response(request, updates, "application/x-ndjson")
 
     def _view(self, stack: str) -> StoreView:
