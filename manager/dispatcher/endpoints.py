@@ -220,13 +220,16 @@ def _backends(
     ready = _select_ready_ids(view, service, started, is_ingress=is_ingress)
     preferred = _find_preferred_task([started[id] for id in ready]) if is_ingress else None
     overrides = {version: target_port_overrides(service, version) for version in service.past_ports if is_ingress}
-    service_names = {name.lower() for name in (service.spec.name, *service_aliases.published, *service_aliases.private)}
+    private = (_within_stack(service, name) for name in service_aliases.private)
+    service_names = {name.lower() for name in (service.spec.name, *service_aliases.published, *private)}
     for task in tasks:
         if (backend := build_task_backend(task, network_id)) is not None:
             aliases = _compose_container_names(service, task.slot)
             hostname = "" if is_ingress else task.status.dns_name
-            if hostname.lower() not in service_names and _can_resolve_hostname(view, service, hostname):
-                aliases.append(_scope_task_hostname(view, service, task, network_id))
+            if _can_resolve_hostname(view, service, hostname):
+                scoped = _scope_task_hostname(view, service, task, network_id)
+                if service_names.isdisjoint((hostname.lower(), scoped.lower())):
+                    aliases.append(scoped)
             ports = overrides.get(task.spec_version.index)
             yield replace(
                 backend,
@@ -332,7 +335,11 @@ def _scope_task_hostname(view: StoreView, service: Service, task: Task, network_
     template = task_template_at_version(service, task.spec_version.index)
     if is_hostname_published(view, service, template, network_id, hostname):
         return hostname
-    return f"{stack_name_of(service)}/{hostname}"
+    return _within_stack(service, hostname)
+
+
+def _within_stack(service: Service, name: str) -> str:
+    return f"{stack_name_of(service)}/{name}"
 
 
 def _service_hostname(view: StoreView, service: Service) -> str:

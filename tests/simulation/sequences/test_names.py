@@ -26,6 +26,9 @@ SEQUENCES = {
         "name-edit infra alias postgres; name-deploy infra user up; name-edit infra key store; name-deploy infra user up; "
         "name-rollback infra admin stack"
     ),
+    "private alias that equals a hostname of an earlier release": (
+        f"{HOSTNAME}; name-upgrade trial; name-edit trial alias postgres; name-deploy trial user stack-deploy"
+    ),
     "hostname of a task": f"{PUBLISHED}; {HOSTNAME}; name-redeploy trial user admin stack-deploy",
     "hostname of an earlier release": (
         f"{HOSTNAME}; name-upgrade trial; name-redeploy trial user user up; {PUBLISHED}; name-down infra admin; "
