@@ -10,7 +10,9 @@ import msgspec
 from aiohttp import web
 
 from common.api import http
+from common.auth.caller import DEPLOY, current_caller
 from common.auth.command_redaction import StackValues, ValuesByStack, list_environment_values
+from common.errors import Forbidden
 from common.model import Service, Stack, StackVariables
 from common.previews import PREVIEW_HOST_VARIABLE
 from common.protocol.users_api import PRIVATE_VALUES_PATH
@@ -37,6 +39,8 @@ class PrivateValues:
         return [web.get(PRIVATE_VALUES_PATH, self._respond)]
 
     async def _respond(self, _: web.Request) -> web.Response:
+        if current_caller().role == DEPLOY:  # the node redacts nothing on such a user's behalf
+            raise Forbidden("the deploy role is not allowed to read other stacks' values")
         return http.json_response(await self.read())
 
     async def read(self) -> ValuesByStack:

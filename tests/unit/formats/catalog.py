@@ -359,6 +359,7 @@ MESSAGES: dict[str, Any] = {
     "backup from replica request": worker.storage.backups.from_replica.ReplicaBackupRequest,
     "API listener config": common.protocol.users_api.ApiListenerConfig,
     "user list update": common.protocol.users_api.UsersUpdate,
+    "private values of a stack": common.auth.command_redaction.StackValues,
     "credential use report": common.protocol.users_api.CredentialUseReport,
     "dashboard token request": common.protocol.users_api.DashboardTokenRequest,
     "dashboard token response": common.protocol.users_api.DashboardToken,
@@ -565,7 +566,6 @@ ROOTS = {**STORED, **SHARED, **LOG, **MESSAGES, **FILES, **API, **EXTERNAL}
 
 # Structs whose field names never leave the process. An entry covers its subclasses.
 INTERNAL: tuple[type, ...] = (
-    common.auth.command_redaction.StackValues,  # between a manager and its own daemon
     common.identity.certificate.Certificate,
     common.identity.tls.PeerIdentity,
     common.identity.token.JoinToken,
