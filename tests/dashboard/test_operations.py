@@ -128,6 +128,7 @@ def test_backup_that_may_not_fit_needs_a_second_confirmation(page: Page, shoald:
     assert sent.value.post_data_json["UseReserve"]
     expect(page.get_by_text("Restored large.")).to_be_visible()
     shoald.docker("volume", "rm", "large")
+    page.unroute("**/restore/plan")  # the page is shared with the next tests
 
 
 def test_restore_into_a_new_volume_stops_nothing(page: Page, shoald: Daemon) -> None:
