@@ -62,8 +62,8 @@ _ARCHIVES = [
     pack(
         {
             "pkg": directory(0o2775, (7, 8)),
-            "pkg/page": regular(b"page 3\n"),
-            "pkg/hard": File(tarfile.LNKTYPE, link="pkg/page"),
+            "pkg/page": regular(b"page 3\n", owner=(7, 8)),
+            "pkg/hard": File(tarfile.LNKTYPE, owner=(7, 8), link="pkg/page"),
             "pkg/soft": symlink("page"),
         }
     ),

@@ -20,10 +20,11 @@ class Build:
     config: dict[str, Any] = field(default_factory=dict)
     files: dict[str, File] = field(default_factory=dict)
     run_marker: File | None = None
+    mtimes: dict[str, int] = field(default_factory=dict)
 
 
 class Mismatch(NamedTuple):
-    aspect: str  # "success", "config", "exists", or a field of File
+    aspect: str  # "success", "config", "exists", "time", or a field of File
     subject: str  # the failed build's output, a setting or a path
     expected: Any
     actual: Any
@@ -43,18 +44,19 @@ def read_build(engine: Daemon, image: str, output: str) -> Build:
     status, data = request_raw(engine.socket, f"/images/{image}/get")
     assert status == 200, data
     files: dict[str, File] = {}
+    mtimes: dict[str, int] = {}
     with tarfile.open(fileobj=io.BytesIO(data)) as saved:
         [manifest] = json.loads(_read_member(saved, "manifest.json"))
         config = json.loads(_read_member(saved, manifest["Config"]))["config"]
         for name in manifest["Layers"]:
             with tarfile.open(fileobj=io.BytesIO(_read_member(saved, name))) as layer:
-                _apply_layer(files, layer)
+                _apply_layer(files, mtimes, layer)
 
     labels = config.pop("Labels", None) or {}
     config = {name: value for name, value in config.items() if value}
     config |= {f"label {name}": value for name, value in labels.items()}
     run_marker = files.pop(f"/{RUN_MARKER}", None)
-    return Build(True, output, config, files, run_marker)
+    return Build(True, output, config, files, run_marker, mtimes)
 
 
 def _read_member(tar: tarfile.TarFile, member: str | tarfile.TarInfo) -> bytes:
@@ -62,7 +64,8 @@ def _read_member(tar: tarfile.TarFile, member: str | tarfile.TarInfo) -> bytes:
     return file.read() if file else b""
 
 
-def _apply_layer(files: dict[str, File], layer: tarfile.TarFile) -> None:
+def _apply_layer(files: dict[str, File], mtimes: dict[str, int], layer: tarfile.TarFile) -> None:
+    """Apply the layer. A hard link gets the metadata of its file, whatever its own entry says."""
     added: dict[str, File] = {}
     for member in layer:
         path = posixpath.normpath(f"/{member.name}")
@@ -72,10 +75,13 @@ def _apply_layer(files: dict[str, File], layer: tarfile.TarFile) -> None:
         elif name.startswith(".wh."):
             _remove_tree(files, posixpath.join(parent, name.removeprefix(".wh.")))
         elif member.islnk():
-            added[path] = added[posixpath.normpath(f"/{member.linkname}")]
+            target = posixpath.normpath(f"/{member.linkname}")
+            added[path] = added[target]
+            mtimes[path] = mtimes[target]
         else:
             content = _read_member(layer, member) if member.isfile() else b""
             added[path] = File(member.type, member.mode & 0o7777, (member.uid, member.gid), content, member.linkname)
+            mtimes[path] = int(member.mtime)
         if not member.isdir():
             _remove_tree(files, path)
     files.update(added)

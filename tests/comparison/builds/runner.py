@@ -1,4 +1,7 @@
-"""Runs one sequence. After each edit, an uncached build must equal Docker's, and every cached build the uncached one."""
+"""Runs one sequence. After each edit, an uncached build must equal Docker's, and every cached build the uncached one.
+
+Docker also runs the uncached image, and must see the files that were built.
+"""
 
 from collections import Counter
 from copy import deepcopy
@@ -7,6 +10,7 @@ from textwrap import indent
 from tests.comparison.builds.differences import find_difference
 from tests.comparison.builds.generate import SECRET_EDIT, Generator
 from tests.comparison.builds.project import Checkout, Project
+from tests.comparison.builds.pushed import compare_pushed_image
 from tests.comparison.builds.results import Build, Mismatch, find_mismatches
 from tests.comparison.builds.targets import Targets
 
@@ -37,6 +41,8 @@ class SequenceRunner:
             uncached = self._targets.uncached.build(project, "--no-cache")
             reference = self._build_reference(project, uncached)
             problems = self._compare_with_docker(reference, uncached)
+            if uncached.succeeded:
+                problems += self._run_under_docker(project, uncached)
             for client in self._targets.cached:
                 problems += self._compare_with_uncached(client, project, uncached, edit)
             if problems:
@@ -64,6 +70,12 @@ class SequenceRunner:
             else:
                 unexpected.append(mismatch)
         return _describe("differs from Docker", unexpected)
+
+    def _run_under_docker(self, project: Project, uncached: Build) -> list[str]:
+        targets = self._targets
+        mismatches = compare_pushed_image(targets.uncached.engine, targets.docker.engine, project.name, uncached)
+        self.counts["pushed images that Docker ran"] += 1
+        return _describe("differs when Docker runs it", mismatches)
 
     def _compare_with_uncached(self, client: str, project: Project, uncached: Build, edit: str) -> list[str]:
         build = self._targets.cached[client].build(project)

@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 
 from tests.comparison.builds.files import create_base_archives
 from tests.comparison.builds.project import DOWNLOAD_PORT, Project
+from tests.comparison.builds.pushed import forward_registry
 from tests.comparison.builds.results import Build, read_build
 from tests.comparison.targets import COMMAND_TIMEOUT, select_source
 from tests.harness import warm
@@ -165,4 +166,5 @@ def start_targets(clients: Sequence[str], release: str = "") -> Iterator[Targets
             list(pool.map(Builder.start, [docker, *cached.values()]))
         for builder in (docker, uncached, *cached.values()):
             stack.enter_context(_serve_downloads(builder.engine, checkouts))
+        stack.enter_context(forward_registry(uncached.engine, docker.engine))
         yield Targets(checkouts, docker, uncached, cached)

@@ -57,7 +57,7 @@ class TarPacker:
         self._sparse = sparse
         self._whiteouts = whiteouts
         self._skip_contents_of = skip_contents_of
-        self._hard_links: dict[tuple[int, int], str] = {}
+        self._hard_links: dict[tuple[int, int], TarEntry] = {}  # the first entry of each inode
 
     def pack_tree(self, dir_fd: int, name: str) -> Iterator[TarChunk]:
         """Pack the directory descriptor `dir_fd` recursively as `name`. An empty `name` omits the directory's own entry."""
@@ -99,21 +99,27 @@ class TarPacker:
             os.close(dir_fd)
 
     def _pack_non_directory(self, parent: int, base: str, name: str, status: os.stat_result) -> Iterator[TarChunk]:
-        key = (status.st_dev, status.st_ino)
-        if status.st_nlink > 1 and key in self._hard_links:
-            yield encode_tar_header(TarEntry(name, HARD_LINK, stat.S_IMODE(status.st_mode), link=self._hard_links[key]))
+        if status.st_nlink > 1 and (first := self._hard_links.get((status.st_dev, status.st_ino))):
+            # Docker applies a link's owner, mode, time and attributes to the file.
+            yield encode_tar_header(first._replace(name=name, type=HARD_LINK, size=0, link=first.name))
             return
-        if status.st_nlink > 1:
-            self._hard_links[key] = name
         if not stat.S_ISREG(status.st_mode):
             link = os.readlink(base, dir_fd=parent) if stat.S_ISLNK(status.st_mode) else ""
-            yield encode_tar_header(tar_entry_from_stat(status, name, -1, link))
+            entry = tar_entry_from_stat(status, name, -1, link)
+            self._record_link_target(status, entry)
+            yield encode_tar_header(entry)
             return
         file = os.open(base, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK, dir_fd=parent)
         try:
-            yield from self._pack_file(file, tar_entry_from_stat(os.fstat(file), name, file, ""))
+            entry = tar_entry_from_stat(os.fstat(file), name, file, "")
+            self._record_link_target(status, entry)
+            yield from self._pack_file(file, entry)
         finally:
             os.close(file)
+
+    def _record_link_target(self, status: os.stat_result, entry: TarEntry) -> None:
+        if status.st_nlink > 1:
+            self._hard_links[status.st_dev, status.st_ino] = entry
 
     def _pack_file(self, file: int, entry: TarEntry) -> Iterator[TarChunk]:
         segments = sparse_files.find_data_segments(file, entry.size) if self._sparse else None
